@@ -96,7 +96,8 @@ use superblock_writer::SuperblockWriter;
 pub use fast_path::{FastPathResult, PendingReply};
 pub use free_space::{RESERVE_SEGMENTS, SLACK_DIVISOR, SegmentSpace};
 pub use opening::{
-    FormatOptions, announced_bytes, announced_bytes_with, segment_length, segment_starts,
+    FormatOptions, announced_bytes, announced_bytes_with, can_be_formatted, segment_length,
+    segment_starts,
 };
 pub use read_leases::READ_GRACE_PERIOD;
 pub use rebuild::{KeyRange, LostRanges, Peers, RebuildReport};

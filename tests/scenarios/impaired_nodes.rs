@@ -127,12 +127,16 @@ fn download_across_restarts(
     is_full: bool,
     between: impl AsyncFn(&ScriptedCluster) -> bool + 'static,
 ) {
-    let segments = if is_full { 14 } else { 1000 };
+    let segments = if is_full { 16 } else { 1000 };
     let setting = Setting { drives: 8, parity: 2, segments, ..four_by_four() };
     tell(7, setting, async move |cluster| {
         let ScriptedCluster { machine, shared, .. } = cluster;
+        cluster.store().stager().set_compression(None);
+        cluster.put("other", 10 * MIB).await.unwrap();
         cluster.put("key", 26 * MIB).await.unwrap();
         processes::kill(machine, shared, 2, false);
+        // Until then, requests wait for the node's return.
+        cluster.pass(10 * SECOND).await;
         let whole = |info: &ObjectInfo| Some(Span { start: 0, end: info.size });
         let (objects, key) = (cluster.store().objects(), Bytes::from_static(b"key"));
         let mut download = objects.get(BUCKET, &key, None, whole).await.unwrap().1.unwrap();

@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use basalt_cluster::workers::rebalance::moved::RebalanceTotals;
 use basalt_engine::level::FeatureLevel;
+use basalt_engine::record::{Fields, Kind as RecordKind, Layout, Record};
 use basalt_engine::seam::{Clock, Moment, Random};
 use basalt_engine::sim::Prng;
-use basalt_engine::units::{BLOCK_BYTES, OperationId, SetIndex};
+use basalt_engine::units::{BLOCK_BYTES, OperationId, PayloadId, SetIndex};
 use basalt_jobs::{Jobs, PoolError};
-use basalt_net::loss::lost_record;
 use basalt_net::update::WriteIntent;
 use basalt_store::{
     Body, Condition, Error, ObjectInfo, Put, Span, StorageClass, Versioning, VersioningExclusions,
@@ -67,21 +67,21 @@ pub fn run(seed: u64) -> Ran {
     let mut prng = Prng::new(seed ^ 0xf011_0000);
     let kind =
         [Kind::Reshape, Kind::Reshape, Kind::Decommission, Kind::Rebalance][(seed % 4) as usize];
-    let (drives, parity) = [(2, 1), (2, 1), (3, 1), (4, 2)][prng.index(4)];
-    let (old_sets, nodes) = (1 + prng.index(3) / 2, [1, drives][prng.index(2)]);
+    let (drives, parity) = [(2, 1), (2, 1), (2, 1), (2, 1), (3, 1), (4, 2)][prng.index(6)];
+    let (old_sets, nodes) = (1 + prng.index(4) / 3, [1, drives][prng.index(2)]);
     let large_parts = [1, 6, 16, 24][prng.index(4)];
     let case = Case {
         kind,
         old_sets: old_sets as u16,
         large_parts,
-        part_bytes: (drives - usize::from(parity)) * (30 << 20) / large_parts as usize,
+        part_bytes: (drives - usize::from(parity)) * (60 << 20) / large_parts as usize,
         fill_percent: 75 + prng.below(11),
         has_damage: prng.coin(),
         cancels_after: (kind != Kind::Rebalance && prng.below(3) == 0)
             .then(|| prng.duration(Duration::ZERO..20 * SECOND)),
         power_cuts: prng.below(2) * prng.below(6),
     };
-    let growth = Growth { sets: old_sets + prng.index(3) / 2, after: Duration::ZERO };
+    let growth = Growth { sets: old_sets + prng.index(4) / 3, after: Duration::ZERO };
     let _reporter = OptionsReporter(format!(
         "{case:?}, {growth:?}, {nodes} nodes, {drives} drives, parity {parity}"
     ));
@@ -93,12 +93,18 @@ pub fn run(seed: u64) -> Ran {
         growth,
         frames: nodes > 1,
         mends: false,
+        // A new drive needs 17 of them.
+        segments: 200,
         admitted_bytes_max: 64 << 20,
         first_level: FeatureLevel::NEWEST,
         ..Setting::default()
     };
     tell(seed, setting, async move |ScriptedCluster { world, machine, shared }| {
-        let machine = Machine { is_reshaping: kind == Kind::Reshape, ..machine.clone() };
+        let machine = Machine {
+            is_reshaping: kind == Kind::Reshape,
+            has_several_pools: true,
+            ..machine.clone()
+        };
         let cluster = ScriptedCluster { world: world.clone(), machine, shared: Rc::clone(shared) };
         let run = Run { cluster, case, objects: RefCell::default(), has_ended: Cell::new(false) };
         run.cluster.pass(LINKS_STAND).await;
@@ -118,6 +124,7 @@ impl Run {
     ) -> Option<T> {
         let (world, nodes) = (&self.cluster.world, self.cluster.shared.serving());
         let node = nodes.get(world.random_u64() as usize % nodes.len().max(1))?;
+        node.stores[0].stager().set_compression(None);
         run_on(world, &node.cores[0], work(node.stores[0].clone())).await
     }
 
@@ -127,6 +134,7 @@ impl Run {
 
     async fn fill(&self, is_versioned: bool) {
         let (cluster, store) = (&self.cluster, self.cluster.store());
+        store.stager().set_compression(None);
         if is_versioned {
             let none = VersioningExclusions::default();
             let enabled = store.buckets().set_versioning(BUCKET, Versioning::Enabled, none).await;
@@ -188,8 +196,16 @@ impl Run {
         let read = store.registers().read_key(set, &key).await.expect("all drives are online");
         let (slot, record) = read.head().expect("it has a record");
         let which = basalt_store::version::VersionSelector::of(*slot, record);
-        let lost = lost_record(record, OperationId(store.runtime().random_u128()))
-            .with_lineage(record.lineage().map(|lineage| which.after_update(lineage)));
+        let operation = OperationId(store.runtime().random_u128());
+        // No drive has a shard of this payload.
+        let payloads = vec![Layout { payload: PayloadId(operation.0), ..record.payload(0) }];
+        let lost = Record::encode(&Fields {
+            operation,
+            kind: RecordKind::Lost,
+            payloads,
+            ..record.fields()
+        })
+        .with_lineage(record.lineage().map(|lineage| which.after_update(lineage)));
         let registers = store.registers();
         let writing =
             registers.write_after(set, &key, lost, read.found().clone(), |_| WriteIntent::Write);
@@ -347,6 +363,9 @@ struct Status {
     removed: Option<Range<u16>>,
     is_stalled: bool,
     obstacles: Vec<String>,
+    /// For the message of a failure: each set's partitions, and the free, used and total KiB of its first drive.
+    #[expect(dead_code, reason = "it is printed")]
+    sets: Vec<(u16, Option<[u64; 3]>)>,
 }
 
 impl Status {
@@ -367,7 +386,15 @@ impl Status {
             .decommissions()
             .iter()
             .find(|it| assignment.is_closed(SetIndex(it.sets.start)));
+        let mut sets = Vec::new();
+        for (set, partitions) in store.sets().indexes().zip(assignment.counts()) {
+            let drive = store.rebalancer().statuses(set).await.into_iter().next();
+            let space = drive
+                .map(|it| [it.free_bytes, it.payload_bytes, it.capacity_bytes].map(|it| it >> 10));
+            sets.push((partitions, space));
+        }
         Ok(Self {
+            sets,
             removed: has_ended.then(|| closed.map_or(0..0, |it| it.sets.clone())),
             is_stalled: totals.iter().all(|set| set.is_stalled(store.runtime().wall().0)),
             obstacles: totals.into_iter().filter_map(|set| set.obstacle).collect(),

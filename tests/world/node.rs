@@ -334,6 +334,8 @@ impl Node {
             ));
         }
         if machine.is_reshaping {
+            let old = 0..(machine.places.len() - machine.growth.sets) as u16;
+            node.stores.iter().for_each(|store| store.stager().expect_reshape(old.clone()));
             node.cores[0]
                 .spawn(super::reshape::follow(node.stores[0].for_records(), machine.growth.after));
         }

@@ -131,7 +131,7 @@ async fn limit_room(mut client: Client, seed: u64) {
         }
     };
     for turn in (0..TURNS_WITH_LITTLE_ROOM).rev() {
-        // Copies always leave 1/128 of a drive free for one source, and 1/64 for the others.
+        // Copies always leave 1/128 of a drive free for one source, and 1/64 or more for the others.
         let (room, factor) =
             (prng.below(ROOM_BYTES_MAX) >> prng.below(8), [128, 128, 64][prng.index(3)]);
         let size = move |free: u64| match turn {

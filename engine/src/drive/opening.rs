@@ -508,6 +508,13 @@ pub fn announced_bytes(storage_bytes: u64) -> u64 {
     announced_bytes_with(storage_bytes, segment_length(storage_bytes))
 }
 
+/// Whether a storage that can reach `storage_bytes` is large enough for a drive.
+pub fn can_be_formatted(storage_bytes: u64) -> bool {
+    let length = BlockCount::covering(storage_bytes);
+    let (journal, segment) = region_lengths(length, length);
+    length.0 >= REGION_END.0 + journal.0 + SEGMENTS_MIN * segment.0
+}
+
 /// As [`announced_bytes`], for a drive that is formatted with segments of another length.
 pub fn announced_bytes_with(storage_bytes: u64, segment: BlockCount) -> u64 {
     let length = BlockCount::covering(storage_bytes);

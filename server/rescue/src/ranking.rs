@@ -11,7 +11,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use basalt_engine::generation::is_end;
-use basalt_engine::record::{Fields, Kind, Record};
+use basalt_engine::record::{Fields, Kind, PayloadForm, Record};
 use basalt_engine::units::{DriveIndex, SetIndex, Slot};
 use basalt_net::cross_set::Ballot;
 use basalt_store::format::{copy_state, forwarding};
@@ -96,8 +96,18 @@ pub(crate) fn rank<'a>(held: impl Iterator<Item = Held<'a>>, order: &Order<'_>) 
     ranking
 }
 
+/// A set that has released some of a version's parts cannot serve it, but knows that it exists.
+fn lost_if_narrowed(head: Record) -> Record {
+    if !forwarding::is_narrowed(&head) {
+        return head;
+    }
+    let (kind, form, payloads) = (Kind::Lost, PayloadForm::None, Vec::new());
+    Record::encode(&Fields { kind, form, payloads, ..head.fields() })
+}
+
 fn add(candidates: &mut Vec<Candidate>, held: &Held<'_>, is_cluster_record: bool) {
-    let forwarded = forwarding::sealed(held.record).map(|it| it.head);
+    let forwarded =
+        forwarding::sealed(held.record).map(|it| (it.head.0, lost_if_narrowed(it.head.1)));
     let is_forwarded = forwarded.is_some();
     let (slot, record) = forwarded.unwrap_or_else(|| (held.slot, held.record.clone()));
     let is_same = |it: &Candidate| it.slot == slot && it.record.operation() == record.operation();

@@ -57,7 +57,9 @@ impl Choice {
         let flaw = (!is_decided && record.kind().is_live()).then_some(Flaw::Unconfirmed);
         // The deployment had given up on these shards, but older drives may have them.
         let record = match record.kind() {
-            Kind::Lost => Record::encode(&Fields { kind: Kind::Data, ..record.fields() }),
+            Kind::Lost if record.may_be_found_again() => {
+                Record::encode(&Fields { kind: Kind::Data, ..record.fields() })
+            }
             _ => record,
         };
         Self { set, slot, record, flaw, is_on_current_drive }

@@ -34,6 +34,7 @@ impl Reshaper {
             }
         }
         if let Some(plan) = plan {
+            self.store.stager().expect_reshape(plan.old.sets.clone());
             runtime.spawn(self.clone().release(
                 plan.id,
                 runner.clone(),

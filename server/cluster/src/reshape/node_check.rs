@@ -10,7 +10,7 @@ use std::sync::Arc;
 use basalt_config::memory::Budget;
 use basalt_config::topology::Pool;
 use basalt_config::topology::reshape::{LayoutChange, Layouts};
-use basalt_engine::drive::announced_bytes;
+use basalt_engine::drive::{announced_bytes, can_be_formatted};
 use basalt_engine::runtime::file_system::Space;
 use basalt_engine::runtime::files::{
     PREVIOUS_FOLDER, capacity_bytes, first_capacity_bytes, held_bytes,
@@ -168,6 +168,10 @@ fn shared_obstacle(path: &Path) -> Option<String> {
         ))
     } else if !path.join(DATA_FILE).is_file() {
         Some("it holds no drive; mount or replace the drive first".to_owned())
+    } else if first_room(path).is_some_and(|(room, _)| !can_be_formatted(room)) {
+        Some(format!(
+            "its file system has no room for a second drive; enlarge it, free some space, or {remedy}"
+        ))
     } else {
         cannot_punch(path).then(|| format!("its file system cannot free parts of a file; {remedy}"))
     }
@@ -204,12 +208,16 @@ fn shared_file_systems(directories: &[PathBuf]) -> impl Iterator<Item = String> 
     })
 }
 
+/// What a new drive can take beside the old one in `directory`, and the space of both.
+fn first_room(directory: &Path) -> Option<(u64, u64)> {
+    let free = Space::of(&File::open(directory).ok()?).ok()?.free_bytes;
+    let held = held_bytes(&directory.join(DATA_FILE))?;
+    Some((first_capacity_bytes(free, held), free + held))
+}
+
 fn can_begin_in(directory: &Path) -> bool {
-    let space = File::open(directory).ok().and_then(|file| Space::of(&file).ok());
-    space.zip(held_bytes(&directory.join(DATA_FILE))).is_some_and(|(space, held)| {
-        let room = announced_bytes(first_capacity_bytes(space.free_bytes, held));
-        room >= (space.free_bytes + held) / FIRST_ROOM_DIVISOR
-    })
+    first_room(directory)
+        .is_some_and(|(room, all)| announced_bytes(room) >= all / FIRST_ROOM_DIVISOR)
 }
 
 /// Each file system divides its free space among `all` directories on it. The space of the `old` drives goes to the `new` ones.

@@ -299,6 +299,7 @@ impl SetRebalancer {
         };
         let is_clean = followed.ended == followed.seals;
         self.clean_at = state.filter(|_| is_clean);
+        self.data_obstacle.take_if(|_| is_clean);
         match rebalancer.begin_move_from(set).await? {
             MoveStart::NothingLeft => {}
             MoveStart::Begun => return self.open_moves(false).await.map(|()| Activity::Busy),

@@ -101,6 +101,11 @@ pub fn narrowed(
     seal(&(slot, head), to, operation)
 }
 
+/// Whether this is the head of a [`narrowed`] record.
+pub fn is_narrowed(head: &Record) -> bool {
+    head.kind() == Kind::Relocated && head.payload_count() > 0
+}
+
 #[cfg(test)]
 mod tests {
     use basalt_engine::record::{Etag, PayloadForm};

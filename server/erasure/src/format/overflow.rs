@@ -2,7 +2,7 @@
 //! was full (`docs/internals/overflow.md`).
 //!
 //! The record lists the payload, so the set heals it like any other. Its metadata is one byte, 1 if the
-//! record is closed, the [`Home`] (u16 and u64), and then the key of the object or part.
+//! record is closed, the [`Home`] (u16 and u64), and then the key of the object, part or noncurrent version.
 
 use basalt_engine::checksum::crc64;
 use basalt_engine::record::{Kind, Record};
@@ -11,6 +11,7 @@ use bytes::{Buf, Bytes};
 
 use super::set_keys::OVERFLOW;
 use super::upload::object_key;
+use crate::version::archived_in;
 
 const PAYLOAD_DIGITS: usize = 32;
 
@@ -23,7 +24,7 @@ pub type Home = (SetIndex, u64);
 pub struct Overflow {
     pub key: Key,
     pub record: Record,
-    /// The object or part for which the payload was written.
+    /// The object, part or noncurrent version for which the payload was written.
     pub owner: Key,
     pub payload: PayloadId,
     pub home: Home,
@@ -49,8 +50,12 @@ impl Overflow {
 }
 
 fn object_of(owner: &Key) -> Key {
-    let of_part = (owner.space() == Keyspace::Parts).then(|| object_key(owner)).flatten();
-    of_part.unwrap_or_else(|| owner.clone())
+    let object = match owner.space() {
+        Keyspace::Parts => object_key(owner),
+        Keyspace::Versions => archived_in(owner).map(|(object, _)| object),
+        _ => None,
+    };
+    object.unwrap_or_else(|| owner.clone())
 }
 
 /// The prefix of all overflow records.

@@ -39,7 +39,7 @@ impl Stager {
     ) -> Result<Option<Layout>> {
         match layout {
             Some(layout) if self.sets().may_rebalance() => {
-                if layout.is_co_staged() && !self.is_decommissioning() {
+                if layout.is_co_staged() && self.leaving_sets().is_none() {
                     return Ok(Some(layout));
                 }
                 self.place_by_space(key, class, layout).await.map(Some)
@@ -100,11 +100,23 @@ impl Stager {
         if usize::from(set.0) >= assignment.sets() {
             self.sets().record_count().await?;
         }
+        self.layout_on(set, key, class, own).await.map(Some)
+    }
+
+    /// The layout of the payload of `key` if it overflows to `set`. `own` is that on the key's set.
+    pub async fn layout_on(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        class: StorageClass,
+        own: &Layout,
+    ) -> Result<Layout> {
+        let registers = self.registers().for_records();
         registers.exclude_older_releases("writing to another pool").await?;
         let answered = registers.read_key(set, &overflow::key(key, own.payload)).await?.answered;
         let first_drive = DriveIndex(own.order[0] % self.sets().drive_count(set) as u8);
         let params = self.layout_params(KeyLocation { set, first_drive }, class, answered)?;
-        Ok(Some(layout::choose(own.payload, Content::of(own), params)))
+        Ok(layout::choose(own.payload, Content::of(own), params))
     }
 }
 

@@ -3,6 +3,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use basalt_engine::record::Layout;
@@ -20,8 +21,11 @@ pub const FILL_PERCENT_MAX: u64 = 95;
 /// A set overflows when less than this part of a drive is free. The rest is left for records, small
 /// objects, moves and conversion, and for writes that a core's measurement does not include yet.
 const MARGIN_DIVISOR: u64 = 32;
-/// A drive with less than this part of its margin has nothing left to reserve, and writes go on without it.
-const EXHAUSTED_DIVISOR: u64 = 8;
+/// S3's largest part. On small drives, the reserve grows towards its shard, up to this part of the drive.
+const PART_BYTES_MAX: u64 = 5 << 30;
+const RESERVE_DIVISOR_MIN: u64 = 10;
+/// Writes go on without a drive that has less than this part free, so nothing can be reserved on it.
+const EXHAUSTED_DIVISOR: u64 = 256;
 /// A measurement lasts until a drive that fills at this rate could have reached its margin.
 const FILL_BYTES_PER_MS: u64 = 2 << 20;
 const LIFETIME_MS: (u64, u64) = (100, 30_000);
@@ -31,30 +35,38 @@ const MEASUREMENT_DEADLINE: Duration = Duration::from_secs(1);
 /// During a decommission, a measurement waits this long for the drives beyond a write quorum.
 const LATE_DRIVES_WAIT: Duration = Duration::from_millis(20);
 
+/// The bytes that clients leave free for a move on a drive of this `capacity`.
+pub fn reserve_bytes(capacity: u64, data_drives: u64) -> u64 {
+    (2 * PART_BYTES_MAX / data_drives)
+        .clamp(capacity / MARGIN_DIVISOR, capacity / RESERVE_DIVISOR_MIN)
+}
+
 /// In bytes on the fullest drive of a set.
 #[derive(Clone, Copy)]
 pub(super) struct Space {
     free: u64,
     margin: u64,
-    /// As `free`, without a few exhausted drives.
-    reservable: u64,
+    /// What clients may take during a decommission. A few exhausted drives do not count.
+    unreserved: u64,
     capacity: u64,
     used: u64,
 }
 
 impl Space {
     /// `spare` drives may lack a shard. `capacity` is the least that a drive counts with.
-    fn of(drives: &[DriveStatus], spare: usize, capacity: u64) -> Self {
-        let capacity = drives.iter().map(|it| it.capacity_bytes).fold(capacity, u64::max);
-        let (margin, mut free) =
-            (capacity / MARGIN_DIVISOR, Vec::from_iter(drives.iter().map(|it| it.free_bytes)));
+    fn of(drives: &[DriveStatus], (data, spare): (u64, usize), capacity: u64) -> Self {
+        let capacities = || drives.iter().map(|it| it.capacity_bytes);
+        let smallest = capacities().min().unwrap_or(0).max(capacity);
+        let mut free = Vec::from_iter(drives.iter().map(|it| it.free_bytes));
         free.sort_unstable();
-        let exhausted = free.partition_point(|free| *free < margin / EXHAUSTED_DIVISOR);
+        let reserve = reserve_bytes(smallest, data);
+        let exhausted = free.partition_point(|free| *free < smallest / EXHAUSTED_DIVISOR);
+        let usable = free.get(exhausted).filter(|_| exhausted <= spare);
         Self {
             free: free[0],
-            margin,
-            reservable: *free.get(exhausted).filter(|_| exhausted <= spare).unwrap_or(&0),
-            capacity,
+            margin: capacities().fold(capacity, u64::max) / MARGIN_DIVISOR,
+            unreserved: usable.map_or(0, |free| free.saturating_sub(reserve)),
+            capacity: smallest,
             used: drives.iter().map(|it| it.payload_bytes).max().unwrap_or(0),
         }
     }
@@ -80,14 +92,24 @@ struct Measurement {
     space: Option<Space>,
 }
 
+/// The bytes of objects that clients may add under one plan of the assignment.
+#[derive(Clone, Copy)]
+struct Headroom {
+    plan: u32,
+    /// Before the data no longer fits into the sets that stay.
+    total: u64,
+    /// To the sets that leave. They may share their drives with the others, and their data has to go there.
+    leaving: u64,
+}
+
 #[derive(Default)]
 pub(super) struct SpaceCache {
     sets: RefCell<BTreeMap<SetIndex, Measurement>>,
-    /// The bytes that clients may add before the data no longer fits into the sets that stay, and the plan of
-    /// the assignment for which that holds.
-    headroom: Cell<Option<(u32, u64)>>,
+    headroom: Cell<Option<Headroom>>,
     headroom_expires: Cell<Moment>,
     is_measuring_headroom: Cell<bool>,
+    /// The old sets of the reshape with which the node has started.
+    reshaped: RefCell<Option<Range<u16>>>,
 }
 
 impl SpaceCache {
@@ -107,27 +129,45 @@ impl SpaceCache {
         let mut all = self.sets.borrow_mut();
         if let Some(space) = all.get_mut(&SetIndex(layout.set)).and_then(|it| it.space.as_mut()) {
             space.free = space.free.saturating_sub(layout.shard_bytes());
-            space.reservable = space.reservable.saturating_sub(layout.shard_bytes());
+            space.unreserved = space.unreserved.saturating_sub(layout.shard_bytes());
         }
-        self.headroom
-            .update(|it| it.map(|(plan, bytes)| (plan, bytes.saturating_sub(layout.bytes))));
+        let less = |bytes: u64| bytes.saturating_sub(layout.bytes);
+        let less =
+            |it: Headroom| Headroom { total: less(it.total), leaving: less(it.leaving), ..it };
+        self.headroom.update(|known| known.map(less));
     }
 }
 
 impl Stager {
-    pub(super) fn is_decommissioning(&self) -> bool {
-        self.registers().assignment_cache().known().decommission().is_some()
+    /// Reserves space before the decommission of a reshape's `old` sets has begun.
+    pub fn expect_reshape(&self, old: Range<u16>) {
+        self.state.spaces.reshaped.replace(Some(old));
+    }
+
+    /// The sets that are being decommissioned, or are about to be.
+    pub(super) fn leaving_sets(&self) -> Option<Range<u16>> {
+        let assignment = self.registers().assignment_cache().known();
+        match assignment.decommission() {
+            Some(current) => Some(current.sets.clone()),
+            None if assignment.sets() < self.sets().count().into() => {
+                self.state.spaces.reshaped.borrow().clone()
+            }
+            None => None,
+        }
     }
 
     /// Counts a client's payload as written, unless a decommission needs that space.
     pub(super) async fn take_space(&self, layout: &Layout) -> Result<()> {
-        let (set, assignment) = (SetIndex(layout.set), self.registers().assignment_cache().known());
-        if assignment.decommission().is_some() {
-            let is_in_margin = |it: Space| it.reservable < it.margin + layout.shard_bytes();
+        let set = SetIndex(layout.set);
+        if let Some(leaving) = self.leaving_sets() {
+            let is_leaving = leaving.contains(&set.0);
+            let exceeds =
+                |it: Headroom| it.total < layout.bytes || is_leaving && it.leaving < layout.bytes;
             // Small objects cannot overflow, and a set that leaves receives no copies.
-            let is_exempt = layout.is_co_staged() && assignment.is_leaving(set);
-            if self.headroom(assignment.plan()).is_some_and(|bytes| bytes < layout.bytes)
-                || !is_exempt && self.space(set).await.is_some_and(is_in_margin)
+            let is_exempt = layout.is_co_staged() && is_leaving;
+            if self.headroom(leaving).is_some_and(exceeds)
+                || !is_exempt
+                    && self.space(set).await.is_some_and(|it| it.unreserved < layout.shard_bytes())
             {
                 return Err(Error::Full { set });
             }
@@ -137,34 +177,41 @@ impl Stager {
     }
 
     /// It is measured in the background, so that no write waits for another set.
-    fn headroom(&self, plan: u32) -> Option<u64> {
-        let (cache, now) = (&self.state.spaces, self.runtime().now());
-        let known = cache.headroom.get().filter(|(of, _)| *of == plan).map(|(_, bytes)| bytes);
-        let is_due = known.is_none() || now >= cache.headroom_expires.get();
+    fn headroom(&self, leaving: Range<u16>) -> Option<Headroom> {
+        let (cache, plan) =
+            (&self.state.spaces, self.registers().assignment_cache().known().plan());
+        let known = cache.headroom.get().filter(|it| it.plan == plan);
+        let is_due = known.is_none() || self.runtime().now() >= cache.headroom_expires.get();
         if is_due && !cache.is_measuring_headroom.replace(true) {
             let this = self.for_records();
-            self.runtime().spawn(async move { this.measure_headroom().await });
+            self.runtime().spawn(async move { this.measure_headroom(leaving).await });
         }
         known
     }
 
-    async fn measure_headroom(&self) {
+    async fn measure_headroom(&self, leaving: Range<u16>) {
         let assignment = self.registers().assignment_cache().known();
-        let measure = async |set| {
-            let (space, data) =
-                (self.measure(set).await, self.data_drives(set, StorageClass::Standard));
-            let capacity = space.map_or(assignment.share_bytes(set), |it| it.capacity * data);
-            (
-                capacity * u64::from(!assignment.is_leaving(set)),
-                space.map_or(0, |it| it.used * data),
-            )
-        };
+        let measure = async |set| (set, self.measure(set).await);
         let sets = join_all(self.sets().indexes().map(measure)).await;
-        let (capacity, used) = sets.iter().fold((0, 0), |all, set| (all.0 + set.0, all.1 + set.1));
-        let bytes = (capacity / 100 * FILL_PERCENT_MAX).saturating_sub(used);
-        let cache = &self.state.spaces;
-        cache.headroom.set(Some((assignment.plan(), bytes)));
-        cache.headroom_expires.set(self.runtime().now().plus(lifetime(bytes / sets.len() as u64)));
+        let (mut capacity, mut used, mut unreserved) = (0, 0, None::<u64>);
+        for &(set, space) in &sets {
+            let data = self.data_drives(set, StorageClass::Standard);
+            used += space.map_or(0, |it| it.used * data);
+            if !leaving.contains(&set.0) {
+                capacity += space.map_or(assignment.share_bytes(set), |it| it.capacity * data);
+                unreserved =
+                    space.map(|it| it.unreserved * data).into_iter().chain(unreserved).min();
+            }
+        }
+        // Before a reshape starts, its new sets have no share, and their drives report too little.
+        let total = match assignment.decommission() {
+            Some(_) => (capacity / 100 * FILL_PERCENT_MAX).saturating_sub(used),
+            None => u64::MAX,
+        };
+        let (cache, leaving) = (&self.state.spaces, unreserved.unwrap_or(u64::MAX));
+        cache.headroom.set(Some(Headroom { plan: assignment.plan(), total, leaving }));
+        let lifetime = lifetime(total.min(leaving) / sets.len() as u64).min(RECHECK);
+        cache.headroom_expires.set(self.runtime().now().plus(lifetime));
         cache.is_measuring_headroom.set(false);
     }
 
@@ -192,7 +239,7 @@ impl Stager {
             let Reply::Status(status) = reply else { continue };
             drives.push(*status);
             if drives.len() == quorum {
-                if !self.is_decommissioning() {
+                if self.leaving_sets().is_none() {
                     break;
                 }
                 deadline = self.runtime().now().plus(LATE_DRIVES_WAIT);
@@ -200,8 +247,8 @@ impl Stager {
         }
         // A drive's capacity leaves out MinIO's files, but the set's share includes them.
         let share = self.registers().assignment_cache().known().share_bytes(set);
-        let capacity = share / self.data_drives(set, StorageClass::Standard);
+        let data = self.data_drives(set, StorageClass::Standard);
         let spare = sets.drive_count(set) - quorum;
-        (drives.len() >= quorum).then(|| Space::of(&drives, spare, capacity))
+        (drives.len() >= quorum).then(|| Space::of(&drives, (data, spare), share / data))
     }
 }

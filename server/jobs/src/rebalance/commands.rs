@@ -64,6 +64,10 @@ pub enum PoolError {
         "the drives are more than {percent} % full, and their file systems have no room to begin the move; enlarge them, free some space, or add a pool instead"
     )]
     NoRoomToReshape { percent: u64 },
+    #[error("the data has outgrown the former layout: an erasure set would receive {} MiB, but can take only {} MiB; let the reshape finish", needed.div_ceil(1 << 20), available >> 20)]
+    NoSpaceToReturn { needed: u64, available: u64 },
+    #[error("the data has outgrown the new layout: an erasure set would receive {} MiB, but can take only {} MiB; cancel the reshape, and plan one with more drives", needed.div_ceil(1 << 20), available >> 20)]
+    NoSpaceToStart { needed: u64, available: u64 },
     #[error("every version of the object can be read, so none was marked as lost")]
     Readable,
     #[error(

@@ -3,9 +3,12 @@
 //! The mover does this on its own only for a version that is already recorded as lost. One that merely
 //! cannot be read may be mostly intact, so it takes the operator's command.
 
-use basalt_engine::record::{Fields, Kind, Layout, PayloadForm};
+use std::collections::BTreeSet;
+
+use basalt_engine::record::{Fields, Kind, PayloadForm};
 use basalt_engine::seam::Random;
 use basalt_engine::units::{Key, Keyspace, OperationId, SetIndex};
+use basalt_net::loss::found_record;
 use basalt_store::error::{Error, Result};
 use basalt_store::format::tier_stub::{restore_of, set_restore};
 use basalt_store::handle::KeyScope;
@@ -14,6 +17,7 @@ use futures_util::future::LocalBoxFuture;
 
 use super::Rebalancer;
 use super::commands::PoolError;
+use super::obstacle::Obstacle;
 use super::pass::Pass;
 use super::versions::Version;
 use crate::Jobs;
@@ -34,20 +38,41 @@ impl Rebalancer {
         if !version.record.may_be_found_again() {
             return self.is_safe_on(home, version.key).await;
         }
-        let is_on_source = |layout: Layout| layout.set == pass.source.0;
-        if !pass.releases_lost
-            || home == pass.source
-            || !version.record.payloads().any(is_on_source)
-        {
+        if !pass.releases_lost || !self.sets_of_lost(version).await.contains(&pass.source) {
             return Ok(true);
         }
-        // This makes the version readable again if enough shards have returned.
-        self.store.repair().settle_key(home, version.key).await?;
+        if let Some(set) = self.set_that_may_find(home, version).await? {
+            pass.note(Obstacle::Drive(set));
+            return Ok(false);
+        }
         if !self.give_up(home, version).await? {
             return Ok(false);
         }
         pass.lost.update(|count| count + 1);
         self.is_safe_on(home, version.key).await
+    }
+
+    /// The sets on which a lost version lists payloads, as far as its manifest can be read.
+    async fn sets_of_lost(&self, Version { key, record, .. }: Version<'_>) -> BTreeSet<SetIndex> {
+        let found = found_record(record, record.operation());
+        let listed = self.store.payload_io().payloads_of(key, &found).await;
+        let payloads = listed.unwrap_or_else(|_| record.payloads().collect());
+        payloads.iter().map(|layout| SetIndex(layout.set)).collect()
+    }
+
+    /// A set whose absent drives may have shards of a lost version. If there is none and enough shards have
+    /// returned, the version gets a readable record again, so that it cannot be given up.
+    async fn set_that_may_find(
+        &self,
+        home: SetIndex,
+        version: Version<'_>,
+    ) -> Result<Option<SetIndex>> {
+        for set in self.sets_of_lost(version).await {
+            if self.store.sets().is_in_use(set) && !self.has_all_drives(set).await {
+                return Ok(Some(set));
+            }
+        }
+        self.store.repair().settle_key(home, version.key).await.map(|_| None)
     }
 
     /// Gives up the data of those versions of an object that cannot be read although all drives are online.
@@ -83,7 +108,11 @@ impl Rebalancer {
     async fn mark_version_lost(&self, home: SetIndex, key: &Key) -> Outcome<bool> {
         let read = self.store.registers().read_key(home, key).await?;
         let Some(version) = Version::of(key, &read) else { return Ok(false) };
-        if !version.record.may_be_found_again() {
+        if version.record.may_be_found_again() {
+            if let Some(set) = self.set_that_may_find(home, version).await? {
+                return Err(PoolError::MayBeReadable { set });
+            }
+        } else {
             for _ in 0..READS {
                 let Some(set) = self.unreadable_set(version).await? else { return Ok(false) };
                 if !self.has_all_drives(set).await {
@@ -133,7 +162,7 @@ impl Rebalancer {
                     (Kind::Lost, PayloadForm::None, Vec::new());
             }
         }
-        if self.replace_record(home, version, fields, None).await?.is_none() {
+        if self.replace_record(home, version, (fields, None), false).await?.is_none() {
             return Ok(false);
         }
         let (bucket, key) = self.store.registers().names_of(version.key).await;

@@ -224,7 +224,7 @@ impl Rebalancer {
                 return Ok(Vec::new());
             };
             waiting = versions;
-            for names in rewritings.iter().filter(|it| !copies_any(it, &waiting.versions)) {
+            for names in rewritings.iter().filter(|it| !copies_any(it, &waiting.scattered)) {
                 self.end_rewriting(names, &mut listed).await?;
             }
         }

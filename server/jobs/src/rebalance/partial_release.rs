@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use basalt_engine::record::{Layout, PayloadForm, Record};
 use basalt_engine::seam::Random;
-use basalt_engine::units::{DriveIndex, Key, OperationId, PayloadId, SetIndex};
+use basalt_engine::units::{DriveIndex, Key, Keyspace, OperationId, PayloadId, SetIndex};
 use basalt_store::Content;
 use basalt_store::api::StorageClass;
 use basalt_store::error::{Error, Result};
@@ -21,7 +21,7 @@ use bytes::Bytes;
 
 use super::Rebalancer;
 use super::payloads::{ForwardedKey, object_of};
-use super::rewrite::upload_on;
+use super::rewrite::{recoding_id, upload_at};
 
 impl Rebalancer {
     /// Frees the payloads of a forwarding record on `set` that are not `needed`. Returns the record that
@@ -97,7 +97,7 @@ impl Rebalancer {
             return Ok(false);
         }
         registers.exclude_older_releases("keeping data for a cancelled move").await?;
-        let upload = upload_on(home, &object, seal.version());
+        let upload = upload_at(home, &object, recoding_id(seal));
         for (at, layout) in
             self.store.payload_io().payloads_of(key, seal).await?.into_iter().enumerate()
         {
@@ -105,8 +105,13 @@ impl Rebalancer {
                 continue;
             }
             // The object's record does not name the parts of a manifest, so theirs have to outlast the return.
-            let owner =
-                if at < seal.payload_count() { object.clone() } else { upload.part(at as u32) };
+            let owner = match key.space() {
+                Keyspace::Objects | Keyspace::Versions if at < seal.payload_count() => {
+                    object.clone()
+                }
+                Keyspace::Parts => key.clone(),
+                _ => upload.part(at as u32),
+            };
             let record_key = overflow::key(&owner, layout.payload);
             match registers.keep_overflow((home, &owner), layout).await {
                 Ok(()) | Err(Error::PreconditionFailed) => {}

@@ -254,8 +254,17 @@ impl Rebalancer {
             if seen.surplus(from) == 0 {
                 return Ok(MoveStart::NothingLeft);
             }
-            let Some(Move { to, .. }) = seen.next_move(from, 1) else {
-                return Ok(MoveStart::Again);
+            let (room, destinations) = (Room::for_source(self, from).await?, seen.destinations());
+            let mut with_room = None;
+            for to in &destinations {
+                if with_room.is_none() && room.has_any(self, *to).await {
+                    with_room = Some(*to);
+                }
+            }
+            let Some(to) = with_room else {
+                return Ok(destinations
+                    .first()
+                    .map_or(MoveStart::Again, |to| MoveStart::AwaitsRoom(*to)));
             };
             // Both sets count, because data moves after its partitions. A shared drive's capacity shrinks meanwhile.
             let (source, counts) = (self.space(from).await?, seen.counts());
@@ -264,10 +273,7 @@ impl Rebalancer {
                 source.used + self.space(to).await?.used,
                 counts[usize::from(from.0)] + counts[usize::from(to.0)],
             );
-            let Some(one) = seen.next_move(from, most) else { return Ok(MoveStart::Again) };
-            if !Room::for_source(self, from).await?.has_any(self, one.to).await {
-                return Ok(MoveStart::AwaitsRoom(one.to));
-            }
+            let Some(one) = seen.move_between(from, to, most) else { return Ok(MoveStart::Again) };
             for set in [from, one.to] {
                 self.store.membership().count_quorum(set).await;
             }

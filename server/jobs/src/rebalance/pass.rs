@@ -17,6 +17,8 @@ pub(super) struct Pass {
     pub room: Room,
     /// Whether the source stops keeping the remains of lost versions.
     pub releases_lost: bool,
+    /// Whether this core copies for another, whose source it does not know.
+    pub is_delegated: bool,
     /// The versions that have moved as lost.
     pub lost: Cell<u64>,
     obstacle: RefCell<Option<Obstacle>>,
@@ -26,13 +28,20 @@ impl Pass {
     pub(super) async fn new(rebalancer: &Rebalancer, source: SetIndex) -> Result<Self> {
         let (room, (lost, obstacle)) =
             (Room::for_source(rebalancer, source).await?, Default::default());
-        Ok(Self { source, room, releases_lost: true, lost, obstacle })
+        Ok(Self { source, room, releases_lost: true, is_delegated: false, lost, obstacle })
     }
 
     /// For a core that copies an object to `home` for the core that has taken the room.
     pub(super) fn delegated(home: SetIndex) -> Self {
         let (lost, obstacle) = Default::default();
-        Self { source: home, room: Room::unlimited(), releases_lost: false, lost, obstacle }
+        Self {
+            source: home,
+            room: Room::unlimited(),
+            releases_lost: false,
+            is_delegated: true,
+            lost,
+            obstacle,
+        }
     }
 
     /// Keeps the most urgent one.

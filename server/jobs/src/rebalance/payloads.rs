@@ -24,7 +24,7 @@ use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::units::{Key, Keyspace, OperationId, PayloadId, SetIndex};
 use basalt_store::error::Result;
 use basalt_store::format::epoch;
-use basalt_store::format::forwarding::sealed;
+use basalt_store::format::forwarding::{is_narrowed, sealed};
 use basalt_store::format::upload::object_key;
 use basalt_store::handle::KeyScope;
 use basalt_store::payload::admission::Admission;
@@ -33,7 +33,6 @@ use basalt_store::register::range::Range;
 use basalt_store::register::skipped::SkippedItems;
 use basalt_store::register::write::Write;
 use basalt_store::repair::settle::{LARGE_BYTES, SettleOutcome};
-use basalt_store::upload::UploadLocation;
 use basalt_store::version::{archived_in, may_have_archives};
 use futures_util::stream::{self, StreamExt};
 
@@ -42,7 +41,7 @@ use super::arrivals::KEPT_AFTER_RESTORE;
 use super::obstacle::Obstacle;
 use super::open_uploads::MovedParts;
 use super::pass::Pass;
-use super::rewrite::{STEP_BYTES_MAX, copies_any, upload_on};
+use super::rewrite::{STEP_BYTES_MAX, copies_any};
 use super::versions::WaitingVersions;
 use crate::{Jobs, core_state};
 
@@ -394,11 +393,10 @@ impl Rebalancer {
                         || seal.etag().parts > 0
                         || seal.payload_count() > 1
                         || seal.form() == PayloadForm::Manifest
-                        || sealed(seal).is_some_and(|it| it.head.1.kind() == Kind::Relocated)
+                        || sealed(seal).is_some_and(|it| is_narrowed(&it.head.1))
                 };
-                // In this order: an upload that begins later may still be needed, unless the walk has begun it.
-                let has_parts = seals.iter().any(has_parts);
-                let mut rewritings = match has_parts {
+                // In this order: an upload that begins later may still be needed.
+                let rewritings = match seals.iter().any(has_parts) {
                     true => routed.rewritings(set, object, seals).await?,
                     false => Vec::new(),
                 };
@@ -406,20 +404,16 @@ impl Rebalancer {
                     Some(versions) => waiting = versions,
                     None => return all_kept(),
                 }
-                let changed = waiting.changed.iter().filter(|_| has_parts);
-                rewritings.extend(changed.map(|version| upload_on(set, object, *version)));
                 // A key cannot return before its forwarding record has ended.
                 stays_here = waiting.lacks_room
                     && !waiting.has_failed
                     && assignment.is_leaving(set)
                     && !assignment.is_leaving(from)
                     && !self.store.minio().may_have_keys();
-                let is_over =
-                    |it: &&UploadLocation| stays_here || !copies_any(it, &waiting.versions);
-                for names in rewritings.iter().filter(is_over) {
+                for names in rewritings.iter().filter(|it| !copies_any(it, &waiting.scattered)) {
                     routed.end_rewriting(names, &mut listed).await?;
                 }
-                if !waiting.changed.is_empty() {
+                if waiting.has_changed {
                     let now = routed.operations_on(set, seals).await?;
                     // Absence was judged above.
                     at_home.iter_mut().zip(now).for_each(|(it, now)| *it = it.and(now.or(*it)));
@@ -438,8 +432,7 @@ impl Rebalancer {
             let ending = async {
                 match &home {
                     Some((routed, home)) if waiting.need(&seal.1) => {
-                        let Some(object) = object_of(&seal.0).filter(|_| is_of_version(&seal.0))
-                        else {
+                        let Some(object) = object_of(&seal.0) else {
                             return Ok(SealOutcome::Kept);
                         };
                         let listed = routed.listed_once(*home, &object, &mut listed).await?;
@@ -459,9 +452,7 @@ impl Rebalancer {
                     {
                         Ok(SealOutcome::Kept)
                     }
-                    _ => {
-                        self.delete_forwarding_record(set, seal).await.map(|()| SealOutcome::Ended)
-                    }
+                    _ => self.delete_forwarding_record(set, seal, SealOutcome::Ended).await,
                 }
             };
             outcomes.push(match ending.await {
@@ -517,7 +508,10 @@ impl Rebalancer {
         // Only the records that the walk has seen are known to be safe.
         let needed = &listed.payloads | &waiting.payloads;
         if stays_here && self.leave_to_overflow((set, home), seal, &needed).await? {
-            return self.delete_forwarding_record(set, seal).await.map(|()| SealOutcome::Replaced);
+            return self.delete_forwarding_record(set, seal, SealOutcome::Replaced).await;
+        }
+        if !is_of_version(&seal.0) {
+            return Ok(SealOutcome::Kept);
         }
         let narrowed = self.narrow(set, seal, &|payload| needed.contains(payload)).await?;
         Ok(narrowed.map_or(SealOutcome::Kept, SealOutcome::Narrowed))
@@ -606,15 +600,19 @@ impl Rebalancer {
         Ok(known.insert(ReferencedPayloads { payloads, has_lost }))
     }
 
+    /// Returns `outcome` if the key has no forwarding record afterwards.
     async fn delete_forwarding_record(
         &self,
         set: SetIndex,
         (key, seal): &ForwardedKey,
-    ) -> Result<()> {
+        outcome: SealOutcome,
+    ) -> Result<SealOutcome> {
         let registers = self.store.registers();
         let read = registers.read_key_here(set, key).await?;
         if read.head().is_none_or(|(_, record)| record.operation() != seal.operation()) {
-            return Ok(());
+            // Another node may have narrowed it.
+            let remains = read.head().is_some_and(|(_, record)| record.kind() == Kind::Moved);
+            return Ok(if remains { SealOutcome::Kept } else { outcome });
         }
         let parts = match seal.form() == PayloadForm::Manifest && is_of_version(key) {
             // The scan finds the parts of a manifest that cannot be read.
@@ -627,6 +625,6 @@ impl Rebalancer {
         if let Some(object) = object_of(key) {
             Box::pin(registers.release_former_parts(set, &object, &parts)).await;
         }
-        Ok(())
+        Ok(outcome)
     }
 }

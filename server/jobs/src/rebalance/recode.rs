@@ -6,13 +6,12 @@
 
 use basalt_engine::record::{COPY_BYTES_MAX, Kind, Layout, PayloadForm, Record};
 use basalt_engine::request::ListAfter;
-use basalt_engine::units::{DriveIndex, Incarnation, Key, Keyspace, SetIndex};
+use basalt_engine::units::{Incarnation, Key, Keyspace, SetIndex};
 use basalt_store::Feature;
 use basalt_store::api::StorageClass;
 use basalt_store::error::Result;
 use basalt_store::format::upload::names_in;
 use basalt_store::handle::KeyScope;
-use basalt_store::placement::KeyLocation;
 use basalt_store::register::range::Range;
 use basalt_store::register::skipped::SkippedItems;
 use basalt_store::upload::{RECODING_MS, UploadLocation, begun_ms};
@@ -21,7 +20,7 @@ use futures_util::future::LocalBoxFuture;
 
 use super::Rebalancer;
 use super::payloads::object_of;
-use super::rewrite::{Purpose, STEP_BYTES_MAX, Selection, first_that_fit, recoding_id};
+use super::rewrite::{Purpose, STEP_BYTES_MAX, Selection, first_that_fit, recoding_id, upload_at};
 use super::room::Room;
 use super::versions::Version;
 use crate::Jobs;
@@ -119,7 +118,6 @@ impl Rebalancer {
         let only =
             Selection::from_iter(first_that_fit(&due, grant.as_ref().map_or(0, |it| it.bytes)));
         let written = self.rewrite_version(Purpose::Recode(goal), home, version, &only).await?;
-        self.end_rewriting(names, &mut None).await?;
         let left = due.len() - only.len();
         if left > 0 && written.is_some() && record.form() == PayloadForm::Manifest {
             let replaced = &due[..only.len()];
@@ -260,9 +258,4 @@ impl Rebalancer {
         }
         Ok(None)
     }
-}
-
-fn upload_at(set: SetIndex, object: &Key, id: u128) -> UploadLocation {
-    let place = KeyLocation { set, first_drive: DriveIndex(0) };
-    UploadLocation::new(place, object.bucket(), object.name(), id)
 }

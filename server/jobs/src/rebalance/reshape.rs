@@ -6,7 +6,8 @@
 
 use std::ops::Range;
 
-use basalt_config::topology::reshape::LayoutChange;
+use basalt_config::topology::DriveEndpoint;
+use basalt_config::topology::reshape::{LayoutChange, Layouts};
 use basalt_engine::removed_pools::RemovedPools;
 use basalt_engine::seam::Clock;
 use basalt_engine::subset::DriveSet;
@@ -102,14 +103,31 @@ impl Reshape {
     /// The positions of one of its sets that are in a directory of the other pool.
     fn shared_positions(&self, set: SetIndex) -> DriveSet {
         let Ok(layouts) = self.change.layouts() else { return DriveSet::EMPTY };
+        let shared = layouts.combined.shared_directories();
+        let drives = (0..).map(basalt_engine::units::DriveIndex).zip(self.drives_of(&layouts, set));
+        drives.filter(|(_, drive)| shared.contains(drive)).map(|(position, _)| position).collect()
+    }
+
+    /// The pairs of an old and a new set that have a directory in common.
+    pub(super) fn neighbours(&self) -> Vec<[SetIndex; 2]> {
+        let Ok(layouts) = self.change.layouts() else { return Vec::new() };
+        let new = || self.new.sets.clone().map(SetIndex);
+        let pairs =
+            self.old.sets.clone().flat_map(|old| new().map(move |new| [SetIndex(old), new]));
+        let share = |pair: &[SetIndex; 2]| {
+            let [old, new] = pair.map(|set| self.drives_of(&layouts, set));
+            old.iter().any(|drive| new.contains(drive))
+        };
+        pairs.filter(share).collect()
+    }
+
+    fn drives_of<'a>(&self, layouts: &'a Layouts, set: SetIndex) -> &'a [DriveEndpoint] {
         let (pool, first) = match self.old.sets.contains(&set.0) {
             true => (self.change.pool, self.old.sets.start),
             false => (self.change.before.len(), self.new.sets.start),
         };
-        let shared = layouts.combined.shared_directories();
-        let drives = layouts.combined.pools[pool].sets().nth((set.0 - first).into());
-        let drives = (0..).map(basalt_engine::units::DriveIndex).zip(drives.unwrap_or_default());
-        drives.filter(|(_, drive)| shared.contains(drive)).map(|(position, _)| position).collect()
+        let pool = layouts.combined.pools.get(pool);
+        pool.and_then(|pool| pool.sets().nth((set.0 - first).into())).unwrap_or_default()
     }
 
     /// The phase that follows from the assignment, and from whether the new pool is formed.
@@ -310,7 +328,15 @@ impl Rebalancer {
             Some(current) if current.sets == to.sets => now.canceled().ok_or(PoolError::TooLate)?,
             Some(_) => return Err(PoolError::InProgress),
         };
-        self.decommissioning(&now, from.sets.clone(), spaces, FILL_PERCENT_MAX).map(Some)
+        match self.decommissioning(&now, from.sets.clone(), spaces, FILL_PERCENT_MAX) {
+            Err(PoolError::NoSpaceToReshape { needed, available, .. }) => {
+                Err(match plan.keeps_new_pool() {
+                    true => PoolError::NoSpaceToStart { needed, available },
+                    false => PoolError::NoSpaceToReturn { needed, available },
+                })
+            }
+            next => next.map(Some),
+        }
     }
 
     fn decommissioning(

@@ -6,10 +6,10 @@
 //! never orphans and an interrupted move can resume. Each part's shards are counted before the
 //! object's record lists it.
 //!
-//! The upload id is derived from the version. Its timestamp is in 1970, which distinguishes it from
-//! client uploads; clients can neither see nor end it. The upload ends before the forwarding record
-//! that retains the old payloads. The id of an upload in place is derived from the record that it
-//! replaces, and it ends only once no version has that record.
+//! The upload's id is derived from the record that it replaces, and it ends only once no version has that
+//! record. Its timestamp is in 1970, which distinguishes it from client uploads; clients can neither see nor
+//! end it. Release 0.4.0 derived the id of a move's upload from the version. Such an upload ends once the version
+//! has no payload elsewhere.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +20,7 @@ use basalt_engine::units::{
     DriveIndex, Key, Keyspace, OperationId, PayloadId, SetIndex, VersionId,
 };
 use basalt_store::Content;
-use basalt_store::api::{Condition, Source, StorageClass};
+use basalt_store::api::{Condition, StorageClass};
 use basalt_store::error::Result;
 use basalt_store::format::manifest;
 use basalt_store::format::tier_stub::restore_of;
@@ -61,7 +61,8 @@ pub(super) fn first_that_fit<'a>(
 
 #[derive(Clone, Copy)]
 pub(super) enum Purpose {
-    Move,
+    /// To this set. Overflow records keep the payloads there unless it is the key's own.
+    Move(SetIndex),
     Recode(Recode),
 }
 
@@ -75,7 +76,7 @@ impl Rebalancer {
         record: &Record,
         before: &KeyRead,
     ) -> Result<(Fields, Option<SmallShard>)> {
-        self.rewritten_for((Purpose::Move, None), home, key, record, before).await
+        self.rewritten_for((Purpose::Move(home), None), home, key, record, before).await
     }
 
     pub(super) async fn rewritten_for(
@@ -126,9 +127,10 @@ impl Rebalancer {
         if self.store.minio().may_have_keys() {
             // The others may belong to the conversion.
             found.retain(|names| {
-                seals.iter().any(|(_, seal)| {
-                    upload_of(place, object, seal.version()).upload == names.upload
-                })
+                names_in(names.upload.name()).is_some_and(|(_, id)| begun_ms(id) == RECODING_MS)
+                    || seals.iter().any(|(_, seal)| {
+                        upload_of(place, object, seal.version()).upload == names.upload
+                    })
             });
         }
         Ok(found)
@@ -141,11 +143,7 @@ impl Rebalancer {
         key: &Key,
         record: &Record,
     ) -> Result<Selection> {
-        if record.payload_count() == 1 && record.form() != PayloadForm::Manifest {
-            return Ok(Selection::new());
-        }
-        let object = archived_in(key).map_or_else(|| key.clone(), |(object, _)| object);
-        let names = upload_on(home, &object, record.version());
+        let Some(names) = rewriting_of(home, key, record) else { return Ok(Selection::new()) };
         let (mut parts, mut copied) = (Range::all(home, names.parts), Selection::new());
         while let Some((_, part)) = parts.next(&self.store.registers()).await? {
             let is_here = part.payloads().any(|it| it.set == home.0);
@@ -188,23 +186,33 @@ impl Rebalancer {
     }
 }
 
-/// The names of the upload by which a version of an object moves.
+/// The names of the upload by which release 0.4.0 moves a version of an object.
 fn upload_of(place: KeyLocation, object: &Key, version: VersionId) -> UploadLocation {
     UploadLocation::new(place, object.bucket(), object.name(), new_id(0, version.0))
 }
 
-/// The same, for steps that stage no payload.
-pub(super) fn upload_on(set: SetIndex, object: &Key, version: VersionId) -> UploadLocation {
-    upload_of(KeyLocation { set, first_drive: DriveIndex(0) }, object, version)
+/// The names of an internal upload, for steps that stage no payload.
+pub(super) fn upload_at(set: SetIndex, object: &Key, id: u128) -> UploadLocation {
+    let place = KeyLocation { set, first_drive: DriveIndex(0) };
+    UploadLocation::new(place, object.bucket(), object.name(), id)
 }
 
-/// Whether one of `versions` moves by the upload of these `names`.
+/// The upload by which the payloads of `record` are written again. A single payload needs none.
+pub(super) fn rewriting_of(home: SetIndex, key: &Key, record: &Record) -> Option<UploadLocation> {
+    let is_single = record.form() == PayloadForm::Inline
+        && record.payload_count() == 1
+        && (record.etag().parts == 0 || restore_of(&record.extension()).is_some());
+    let object = archived_in(key).map_or_else(|| key.clone(), |(object, _)| object);
+    (!is_single).then(|| upload_at(home, &object, recoding_id(record)))
+}
+
+/// Whether release 0.4.0 moves one of `versions` by the upload of these `names`.
 pub(super) fn copies_any(names: &UploadLocation, versions: &BTreeSet<VersionId>) -> bool {
     let upload = |version: &VersionId| upload_of(names.place, &names.object, *version).upload;
     versions.iter().any(|version| upload(version) == names.upload)
 }
 
-/// The id of the upload by which a record's payloads are coded again.
+/// The id of the upload by which a record's payloads are written again.
 pub(super) fn recoding_id(record: &Record) -> u128 {
     new_id(RECODING_MS, record.operation().0)
 }
@@ -225,36 +233,24 @@ impl PayloadRewrite<'_> {
     /// The record's new operation id and payloads, and the copy that travels with it.
     async fn payloads(&self) -> Result<(OperationId, Vec<Layout>, Option<SmallShard>)> {
         let own: Vec<Layout> = self.record.payloads().collect();
-        if self.record.form() == PayloadForm::Manifest {
-            let manifest =
-                self.rebalancer.store.payload_io().whole_manifest(self.key, &own[0]).await?;
-            let parts = self.parts(manifest.payloads).await?;
-            let bytes = manifest::encode(&parts, &manifest.parts);
-            let content = Content::uncompressed(bytes.len() as u64, 0);
-            let mut body = stage::BytesSource::new(bytes);
-            let staged =
-                self.stage(self.key, self.operation, (content, &own[0]), &mut body).await?;
-            return Ok((staged.operation, staged.layout.into_iter().collect(), None));
+        let Some(names) = rewriting_of(self.place.set, self.key, self.record) else {
+            let staged = self.copy(self.key, self.operation, &own[0]).await?;
+            return Ok((staged.operation, staged.layout.into_iter().collect(), staged.copy));
+        };
+        let names = UploadLocation { place: self.place, ..names };
+        if self.record.form() != PayloadForm::Manifest {
+            return Ok((self.operation, self.parts(names, own).await?, None));
         }
-        let is_restored = restore_of(&self.record.extension()).is_some();
-        match &own[..] {
-            [only] if self.record.etag().parts == 0 || is_restored => {
-                let staged = self.copy(self.key, self.operation, only).await?;
-                Ok((staged.operation, staged.layout.into_iter().collect(), staged.copy))
-            }
-            _ => Ok((self.operation, self.parts(own).await?, None)),
-        }
+        let manifest = self.rebalancer.store.payload_io().whole_manifest(self.key, &own[0]).await?;
+        let bytes = manifest::encode(&self.parts(names, manifest.payloads).await?, &manifest.parts);
+        let content = Content::uncompressed(bytes.len() as u64, 0);
+        let layout = self.layout(self.operation, (content, &own[0]))?;
+        let (stager, mut body) = (self.rebalancer.store.stager(), stage::BytesSource::new(bytes));
+        let staged = stage::stage(&stager, self.key, self.operation, layout, &mut body).await?;
+        Ok((staged.operation, staged.layout.into_iter().collect(), None))
     }
 
-    async fn parts(&self, layouts: Vec<Layout>) -> Result<Vec<Layout>> {
-        let object = archived_in(self.key).map_or_else(|| self.key.clone(), |(object, _)| object);
-        let names = match self.purpose {
-            Purpose::Move => upload_of(self.place, &object, self.record.version()),
-            Purpose::Recode(_) => {
-                let id = recoding_id(self.record);
-                UploadLocation::new(self.place, object.bucket(), object.name(), id)
-            }
-        };
+    async fn parts(&self, names: UploadLocation, layouts: Vec<Layout>) -> Result<Vec<Layout>> {
         self.rebalancer
             .store
             .uploads()
@@ -271,7 +267,7 @@ impl PayloadRewrite<'_> {
     async fn part(&self, names: &UploadLocation, number: u32, layout: &Layout) -> Result<Layout> {
         let set = self.place.set;
         let stays = match self.purpose {
-            Purpose::Move => layout.set == set.0,
+            Purpose::Move(_) => layout.set == set.0,
             Purpose::Recode(goal) => !goal.changes(self.rebalancer, self.record, layout),
         };
         if stays || self.only.is_some_and(|only| !only.contains(&layout.payload)) {
@@ -292,35 +288,47 @@ impl PayloadRewrite<'_> {
         let record = self.rebalancer.store.uploads().internal_part(names, version, class, &staged);
         let moved = record.payload(0);
         let write = Write::staged(key, record, Condition::None, &before, staged.copy);
+        let write = if moved.set == set.0 { write } else { write.overflowing() };
         self.rebalancer.store.registers().write_key(set, write).await?;
         Ok(moved)
     }
 
-    async fn stage(
+    /// For a payload on the key's own set.
+    fn layout(
         &self,
-        key: &Key,
         operation: OperationId,
         (content, former): (Content, &Layout),
-        body: &mut impl Source,
-    ) -> Result<Staged> {
+    ) -> Result<Layout> {
         let stager = self.rebalancer.store.stager();
         let class = StorageClass::from_stored(self.record.class());
-        let layout = match self.purpose {
-            Purpose::Move => stager
+        Ok(match self.purpose {
+            Purpose::Move(_) => stager
                 .layout(operation, self.place, class, content, self.before)?
                 .expect("a payload is not empty"),
             Purpose::Recode(goal) => {
                 let parity = goal.parity(self.rebalancer, self.record, former);
                 stager.full_width_layout(operation, self.place, parity, content)?
             }
-        };
-        stage::stage(&stager, key, operation, layout, body).await
+        })
     }
 
-    async fn copy(&self, key: &Key, operation: OperationId, layout: &Layout) -> Result<Staged> {
-        let mut body =
-            FromDrives::new(&self.rebalancer.store.stager(), self.key, layout).without_keeping();
-        let staged = self.stage(key, operation, (Content::of(layout), layout), &mut body).await;
-        staged.map_err(|error| body.into_failure().unwrap_or(error))
+    /// Stages a copy of the payload for `key`, with an overflow record if it is on another set.
+    async fn copy(&self, key: &Key, operation: OperationId, former: &Layout) -> Result<Staged> {
+        let (stager, home) = (self.rebalancer.store.stager(), self.place.set);
+        let mut layout = self.layout(operation, (Content::of(former), former))?;
+        if let Purpose::Move(to) = self.purpose
+            && to != home
+            && !layout.is_co_staged()
+        {
+            let class = StorageClass::from_stored(self.record.class());
+            layout = stager.layout_on(to, key, class, &layout).await?;
+        }
+        let mut body = FromDrives::new(&stager, self.key, former).without_keeping();
+        let staged = stage::stage(&stager, key, operation, layout, &mut body).await;
+        let staged = staged.map_err(|error| body.into_failure().unwrap_or(error))?;
+        if let Some(layout) = staged.layout.clone().filter(|layout| layout.set != home.0) {
+            self.rebalancer.store.registers().keep_overflow((home, key), layout).await?;
+        }
+        Ok(staged)
     }
 }

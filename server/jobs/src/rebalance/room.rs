@@ -1,8 +1,8 @@
 //! Limits the copies of a move to the free space of its destination (`docs/internals/rebalancing.md`,
 //! "Space").
 //!
-//! In a reshape, the source that holds the most data needs the smaller margins. The others can then never
-//! take the space that it needs to free its own.
+//! In a reshape, one source has priority on each destination: the fullest of those that share its drives.
+//! The others can then never take the space that it needs to free those drives.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -14,14 +14,13 @@ use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::units::SetIndex;
 use basalt_store::api::StorageClass;
 use basalt_store::error::Result;
+use basalt_store::staging::space::reserve_bytes;
 
 use super::Rebalancer;
 use super::reshape::ReshapeSide;
 
 /// The part of a drive that copies leave free for clients while they can, as a divisor.
 const MARGIN_DIVISOR: u64 = 16;
-/// Within that margin, the part that they take at a time. Clients leave twice as much.
-const RESERVED_DIVISOR: u64 = 64;
 /// The part that they always leave free.
 const FLOOR_DIVISOR: u64 = 128;
 const MEASUREMENT_LIFETIME: Duration = Duration::from_secs(1);
@@ -34,8 +33,9 @@ const RELEASE_TIME: Duration = Duration::from_secs(3);
 pub(super) struct Room {
     /// The sets that receive the data of a reshape. Their drives do not report their final size.
     reshaped: Option<ReshapeSide>,
-    /// Zero if the room is unlimited.
-    margins: u64,
+    /// The destinations on which another source has priority.
+    yields_on: Vec<SetIndex>,
+    is_unlimited: bool,
     sets: RefCell<BTreeMap<SetIndex, Measurement>>,
     copies: Rc<Copies>,
 }
@@ -79,10 +79,12 @@ impl Drop for Grant {
 }
 
 impl Limits {
-    fn of(free: u64, drive_bytes: u64, margins: u64) -> Self {
-        let above = |divisor: u64| free.saturating_sub(margins * (drive_bytes / divisor));
-        let alone = above(FLOOR_DIVISOR);
-        Self { shared: above(MARGIN_DIVISOR).max(alone.min(drive_bytes / RESERVED_DIVISOR)), alone }
+    /// Within the margin, copies take half of the clients' `reserve` at a time.
+    fn of(free: u64, (drive_bytes, reserve): (u64, u64), yields: bool) -> Self {
+        let (margin, floor) = (drive_bytes / MARGIN_DIVISOR, drive_bytes / FLOOR_DIVISOR);
+        let (margin, floor) = if yields { (2 * margin, reserve / 2) } else { (margin, floor) };
+        let alone = free.saturating_sub(floor);
+        Self { shared: free.saturating_sub(margin).max(alone.min(reserve / 2)), alone }
     }
 
     fn less(self, bytes: u64) -> Self {
@@ -97,33 +99,46 @@ fn data_drives(rebalancer: &Rebalancer, set: SetIndex) -> u64 {
 
 impl Room {
     pub(super) fn new() -> Self {
-        Self { reshaped: None, margins: 1, sets: RefCell::default(), copies: Rc::default() }
+        let (reshaped, yields_on, sets, copies) = Default::default();
+        Self { reshaped, yields_on, is_unlimited: false, sets, copies }
     }
 
     pub(super) fn unlimited() -> Self {
-        Self { margins: 0, ..Self::new() }
+        Self { is_unlimited: true, ..Self::new() }
     }
 
     pub(super) async fn for_source(rebalancer: &Rebalancer, source: SetIndex) -> Result<Self> {
         if rebalancer.store.registers().assignment_cache().known().decommission().is_none() {
             return Ok(Self::new());
         }
-        let plan = rebalancer.reshape().await?.filter(|plan| !plan.phase.is_finished());
-        let Some((from, to)) = plan.as_ref().map(|plan| plan.direction()) else {
+        let Some(plan) = rebalancer.reshape().await?.filter(|plan| !plan.phase.is_finished())
+        else {
             return Ok(Self::new());
         };
         // While a reshape is reverted, the old pool still copies the data of the keys that have left it.
-        let (from, to) = if to.sets.contains(&source.0) { (to, from) } else { (from, to) };
+        let (from, to) = match plan.new.sets.contains(&source.0) {
+            true => (&plan.new, &plan.old),
+            false => (&plan.old, &plan.new),
+        };
         if !from.sets.contains(&source.0) {
             return Ok(Self::new());
         }
-        let mut held = BTreeMap::new();
+        let (mut held, mut yields_on) = (Vec::new(), Vec::new());
         for set in from.sets.clone().map(SetIndex).filter(|_| from.sets.len() > 1) {
-            let drives = rebalancer.statuses(set).await;
-            held.insert(set, drives.iter().map(|drive| drive.payload_bytes).max());
+            let bytes = rebalancer
+                .held_bytes(set)
+                .await
+                .filter(|bytes| *bytes > to.drive_bytes / FLOOR_DIVISOR);
+            held.extend(bytes.map(|bytes| (bytes, set)));
         }
-        let margins = if held.get(&source) == held.values().max() { 1 } else { 2 };
-        Ok(Self { reshaped: Some(to.clone()), margins, ..Self::new() })
+        let neighbours = if held.is_empty() { Vec::new() } else { plan.neighbours() };
+        for home in to.sets.clone().map(SetIndex) {
+            let is_neighbour =
+                |set| neighbours.iter().any(|it| it.contains(&set) && it.contains(&home));
+            let first = held.iter().filter(|(_, set)| is_neighbour(*set)).max();
+            yields_on.extend(first.filter(|(_, set)| *set != source).map(|_| home));
+        }
+        Ok(Self { reshaped: Some(to.clone()), yields_on, ..Self::new() })
     }
 
     /// Whether anything may be copied to `set`.
@@ -172,7 +187,7 @@ impl Room {
 
     async fn limits(&self, rebalancer: &Rebalancer, set: SetIndex, lifetime: Duration) -> Limits {
         let (sets, clock) = (rebalancer.store.sets(), rebalancer.store.runtime());
-        if self.margins == 0 {
+        if self.is_unlimited {
             return Limits { shared: u64::MAX, alone: u64::MAX };
         }
         let began = clock.now();
@@ -193,7 +208,9 @@ impl Room {
         let reported = drives.iter().map(|drive| drive.capacity_bytes).min().unwrap_or(0);
         let limits = match drives.iter().map(|drive| drive.free_bytes).min() {
             Some(free) if drives.len() >= sets.quorums(set).accept => {
-                Limits::of(free, planned.map_or(reported, |it| it.drive_bytes), self.margins)
+                let drive_bytes = planned.map_or(reported, |it| it.drive_bytes);
+                let reserve = reserve_bytes(drive_bytes, data_drives(rebalancer, set));
+                Limits::of(free, (drive_bytes, reserve), self.yields_on.contains(&set))
                     .less(before.max(running()))
             }
             // The copy fails, and names the drives.
@@ -210,14 +227,14 @@ mod tests {
 
     #[test]
     fn copies_leave_the_margin_to_clients_and_take_the_reserve_in_small_steps() {
-        let limits = |free, margins| {
-            let Limits { shared, alone } = Limits::of(free, 1280, margins);
+        let limits = |free, yields| {
+            let Limits { shared, alone } = Limits::of(free, (1280, 40), yields);
             (shared, alone)
         };
         assert_eq!(
-            [500, 90, 40, 25, 10].map(|free| limits(free, 1)),
+            [500, 90, 40, 25, 10].map(|free| limits(free, false)),
             [(420, 490), (20, 80), (20, 30), (15, 15), (0, 0)]
         );
-        assert_eq!(limits(20, 2), (0, 0));
+        assert_eq!(limits(20, true), (0, 0));
     }
 }

@@ -1,35 +1,41 @@
 //! Copies the versions of one object to the set that its key has moved to.
 //!
 //! As many payloads are copied as the [`Room`](super::room::Room) allows. The others wait until the source
-//! has released those, so a version may have payloads on both sets.
+//! has released those, so a version may have payloads on both sets. If the key's set is full, a source that
+//! leaves lets them overflow to a third.
 
 use std::collections::BTreeSet;
 
 use basalt_engine::record::{Fields, Kind, Layout, PayloadForm, Record};
 use basalt_engine::request::SmallShard;
 use basalt_engine::units::{Key, PayloadId, SetIndex, VersionId};
+use basalt_net::wire::message::VERSION_COPY_RUN;
 use basalt_store::api::Condition;
 use basalt_store::error::{Error, Result};
+use basalt_store::format::overflow;
 use basalt_store::register::head::KeyRead;
 use basalt_store::register::range::Range;
 use basalt_store::register::write::Write;
+use basalt_store::repair::settle::SettleOutcome;
 use basalt_store::version::{VersionSelector, archived_in, archives_of};
 
 use super::Rebalancer;
 use super::obstacle::Obstacle;
 use super::pass::Pass;
-use super::rewrite::{Purpose, STEP_BYTES_MAX, Selection, first_that_fit};
+use super::rewrite::{Purpose, STEP_BYTES_MAX, Selection, first_that_fit, rewriting_of};
 use super::room::Grant;
 
-/// The versions of an object that still have payloads on other sets, and all their payloads.
+/// The versions of an object that still have payloads to be copied, and all their payloads.
 #[derive(Default)]
 pub(super) struct WaitingVersions {
     pub versions: BTreeSet<VersionId>,
     pub payloads: BTreeSet<PayloadId>,
     pub has_failed: bool,
     pub lacks_room: bool,
-    /// The versions that have got a new record, whether they wait or not.
-    pub changed: BTreeSet<VersionId>,
+    /// These, and the versions with payloads that have overflowed.
+    pub scattered: BTreeSet<VersionId>,
+    /// Whether any version has got a new record.
+    pub has_changed: bool,
 }
 
 impl WaitingVersions {
@@ -124,30 +130,38 @@ impl Rebalancer {
     ) -> Result<bool> {
         let Version { key, record, .. } = version;
         if record.kind() == Kind::Lost {
-            waiting.changed.insert(record.version());
+            waiting.has_changed = true;
             return Box::pin(self.move_lost(pass, home, version)).await;
         } else if record.kind() != Kind::Data {
             return Ok(true);
         }
         let (payload_io, mut payloads) =
             (self.store.payload_io(), Vec::from_iter(record.payloads()));
+        let assignment = self.store.registers().assignment_cache().known();
+        // What lies on a third set that stays is left to that set's own pass.
+        let is_due = |layout: &Layout| {
+            let set = SetIndex(layout.set);
+            set != home && (pass.source == set || pass.is_delegated || assignment.is_leaving(set))
+        };
         let copying = async {
             payloads = payload_io.payloads_of(key, record).await?;
-            if payloads.iter().all(|layout| layout.set == home.0) {
+            if !payloads.iter().any(is_due) {
                 return Ok(true);
             }
-            let Some((only, _grant)) = self.select(pass, home, version, &payloads).await? else {
+            let parts = &payloads[usize::from(record.form() == PayloadForm::Manifest)..];
+            let due = Vec::from_iter(parts.iter().filter(|layout| is_due(layout)));
+            let Some((only, to, _grant)) = self.select(pass, home, version, due).await? else {
                 waiting.lacks_room = true;
                 return Ok(true);
             };
-            let rewriting = self.rewrite_version(Purpose::Move, home, version, &only);
+            let rewriting = self.rewrite_version(Purpose::Move(to), home, version, &only);
             let Some(written) = rewriting.await? else { return Ok(false) };
-            waiting.changed.insert(record.version());
+            waiting.has_changed = true;
             let listed = payload_io.payloads_of(key, &written).await;
             Ok(listed.map(|listed| payloads = listed).is_ok())
         };
-        let is_whole = match Box::pin(copying).await {
-            Ok(true) => payloads.iter().all(|layout| layout.set == home.0),
+        let is_done = match Box::pin(copying).await {
+            Ok(true) => !payloads.iter().any(is_due),
             Ok(false) => return Ok(false),
             // A version that keeps failing must not hold the room that the copies of the others take.
             Err(error) => {
@@ -156,48 +170,88 @@ impl Rebalancer {
                 false
             }
         };
-        if !is_whole {
+        if !is_done {
             waiting.versions.insert(record.version());
             waiting.payloads.extend(payloads.iter().map(|layout| layout.payload));
         }
-        payloads.retain(|layout| layout.set == home.0);
-        if !is_whole && payloads.is_empty() || self.is_safe_on(home, key).await? {
+        if !is_done || payloads.iter().any(|layout| layout.set != home.0) {
+            waiting.scattered.insert(record.version());
+        }
+        payloads.retain(|layout| !is_due(layout));
+        if !is_done && payloads.is_empty() {
             return Ok(true);
         }
-        if !self.has_all_drives(home).await {
-            pass.note(Obstacle::Drive(home));
+        self.are_copies_safe(pass, (home, key), payloads).await
+    }
+
+    /// Whether every drive has its part of the version in `key` and of these payloads.
+    async fn are_copies_safe(
+        &self,
+        pass: &Pass,
+        (home, key): (SetIndex, &Key),
+        payloads: Vec<Layout>,
+    ) -> Result<bool> {
+        let mut incomplete = (!self.is_safe_on(home, key).await?).then_some(home);
+        for layout in payloads.iter().filter(|layout| layout.set != home.0) {
+            // A payload without an overflow record is an original, which a forwarding record retains.
+            let (set, record) = (SetIndex(layout.set), overflow::key(key, layout.payload));
+            if incomplete.is_none()
+                && self.store.repair().settle_key(set, &record).await?
+                    == SettleOutcome::OnLiveDrives
+            {
+                incomplete = Some(set);
+            }
+        }
+        let Some(set) = incomplete else { return Ok(true) };
+        if !self.has_all_drives(set).await {
+            pass.note(Obstacle::Drive(set));
         } else if !self.store.sets().are_within_reach(payloads.into_iter()).await {
-            self.note_failure(pass, key, &Error::Unreadable { set: home, short_by: 1 }).await;
+            self.note_failure(pass, key, &Error::Unreadable { set, short_by: 1 }).await;
         }
         Ok(false)
     }
 
-    /// The version's `payloads` that are to be copied now, and the room for them. `None` without room.
+    /// Those of the `due` parts that are to be copied now, the set that takes them, and the room for them.
+    /// `None` without room.
     async fn select(
         &self,
         pass: &Pass,
         home: SetIndex,
         Version { key, record, .. }: Version<'_>,
-        payloads: &[Layout],
-    ) -> Result<Option<(Selection, Option<Grant>)>> {
-        let parts = &payloads[usize::from(record.form() == PayloadForm::Manifest)..];
+        due: Vec<&Layout>,
+    ) -> Result<Option<(Selection, SetIndex, Option<Grant>)>> {
         let copied = self.copied_parts(home, key, record).await?;
-        let (copied, due): (Vec<&Layout>, Vec<&Layout>) = parts
-            .iter()
-            .filter(|layout| layout.set != home.0)
-            .partition(|layout| copied.contains(&layout.payload));
-        let mut only = Selection::from_iter(copied.iter().map(|layout| layout.payload));
+        // The drives keep some space for payloads that travel with their records.
+        let (free, due): (Vec<&Layout>, Vec<&Layout>) =
+            due.into_iter().partition(|it| copied.contains(&it.payload) || it.is_co_staged());
+        let mut only = Selection::from_iter(free.iter().map(|layout| layout.payload));
         let Some(least) = due.first().map(|layout| layout.bytes) else {
-            return Ok(Some((only, None)));
+            return Ok(Some((only, home, None)));
         };
         let most = due.iter().map(|layout| layout.bytes).sum::<u64>().min(STEP_BYTES_MAX);
-        let grant = pass.room.take(self, home, (least, most)).await;
-        match &grant {
-            Some(grant) => only.extend(first_that_fit(due, grant.bytes)),
-            None if only.is_empty() => self.note_no_room(pass, (home, key), least).await,
-            None => {}
+        for to in [home].into_iter().chain(self.overflow_targets(pass.source, home)) {
+            if let Some(grant) = pass.room.take(self, to, (least, most)).await {
+                only.extend(first_that_fit(due, grant.bytes));
+                return Ok(Some((only, to, Some(grant))));
+            }
         }
-        Ok((!only.is_empty() || grant.is_some()).then_some((only, grant)))
+        if only.is_empty() {
+            self.note_no_room(pass, (home, key), least).await;
+        }
+        Ok((!only.is_empty()).then_some((only, home, None)))
+    }
+
+    /// The sets that may take the data of a leaving `source` while `home` is full.
+    fn overflow_targets(&self, source: SetIndex, home: SetIndex) -> Vec<SetIndex> {
+        let (sets, assignment) =
+            (self.store.sets(), self.store.registers().assignment_cache().known());
+        // Earlier releases know no overflow records of noncurrent versions.
+        if !assignment.is_leaving(source) || !sets.connected_peers_support(VERSION_COPY_RUN) {
+            return Vec::new();
+        }
+        let stays =
+            |set: &SetIndex| usize::from(set.0) < assignment.sets() && !assignment.is_leaving(*set);
+        sets.indexes().filter(|set| *set != home && stays(set)).collect()
     }
 
     /// Writes the selected payloads of a version again, and then its record. Returns that, or `None` if the
@@ -210,17 +264,27 @@ impl Rebalancer {
         only: &Selection,
     ) -> Result<Option<Record>> {
         let Version { key, record, before, .. } = version;
-        match self.rewritten_for((purpose, Some(only)), home, key, record, before).await {
-            Ok((fields, copy)) => self.replace_record(home, version, fields, copy).await,
-            // The drives do not keep a payload for this reader.
-            Err(error @ Error::Unreadable { .. }) => {
-                let now = self.store.registers().read_key(home, key).await?;
-                let is_same =
-                    now.head().is_some_and(|(_, it)| it.operation() == record.operation());
-                if is_same { Err(error) } else { Ok(None) }
-            }
-            Err(error) => Err(error),
+        let upload = rewriting_of(home, key, record);
+        let written =
+            match self.rewritten_for((purpose, Some(only)), home, key, record, before).await {
+                Ok(contents) => {
+                    let overflows = upload.is_none() && contents.0.payloads[0].set != home.0;
+                    self.replace_record(home, version, contents, overflows).await?
+                }
+                // The drives do not keep a payload for this reader.
+                Err(error @ Error::Unreadable { .. }) => {
+                    let now = self.store.registers().read_key(home, key).await?;
+                    if now.head().is_some_and(|(_, it)| it.operation() == record.operation()) {
+                        return Err(error);
+                    }
+                    None
+                }
+                Err(error) => return Err(error),
+            };
+        if let Some(names) = upload {
+            self.end_rewriting(&names, &mut None).await?;
         }
+        Ok(written)
     }
 
     /// Gives the version another record, and returns that. `None` if the version has changed.
@@ -228,13 +292,14 @@ impl Rebalancer {
         &self,
         home: SetIndex,
         Version { key, record, which, before }: Version<'_>,
-        fields: Fields,
-        copy: Option<SmallShard>,
+        (fields, copy): (Fields, Option<SmallShard>),
+        overflows: bool,
     ) -> Result<Option<Record>> {
         let lineage = record.lineage().map(|lineage| which.after_update(lineage));
         let (next, condition) =
             (Record::encode(&Fields { lineage, ..fields }), Condition::Record(record.operation()));
         let write = Write::staged(key.clone(), next.clone(), condition, before, copy);
+        let write = if overflows { write.overflowing() } else { write };
         match self.store.registers().write_key(home, write).await {
             // It was overwritten or updated, or is an archive by now.
             Err(Error::PreconditionFailed | Error::NoSuchKey) => Ok(None),

@@ -174,10 +174,16 @@ impl Assignment {
 
     /// A move of up to `most` partitions to the idle set that is furthest below its share.
     pub fn next_move(&self, from: SetIndex, most: u16) -> Option<Move> {
-        let idle = (0..self.sets() as u16).map(SetIndex).filter(|set| !self.is_moving(*set));
-        let deficits = self.deficits();
-        let to = idle.min_by_key(|set| Reverse(deficits.get(usize::from(set.0))))?;
-        self.move_between(from, to, most)
+        self.move_between(from, *self.destinations().first()?, most)
+    }
+
+    /// The idle sets that are below their share, those furthest below it first.
+    pub fn destinations(&self) -> Vec<SetIndex> {
+        let deficits = (0..).map(SetIndex).zip(self.deficits());
+        let mut idle =
+            Vec::from_iter(deficits.filter(|(set, deficit)| *deficit > 0 && !self.is_moving(*set)));
+        idle.sort_by_key(|(_, deficit)| Reverse(*deficit));
+        idle.into_iter().map(|(set, _)| set).collect()
     }
 
     fn deficits(&self) -> Vec<u16> {
@@ -188,7 +194,8 @@ impl Assignment {
             .collect()
     }
 
-    fn move_between(&self, from: SetIndex, to: SetIndex, most: u16) -> Option<Move> {
+    /// A move of up to `most` partitions, if one is due between these sets.
+    pub fn move_between(&self, from: SetIndex, to: SetIndex, most: u16) -> Option<Move> {
         let (run, _) = self.owned().filter(|(_, set)| *set == from).last()?;
         let deficit = *self.deficits().get(usize::from(to.0))?;
         let count = most.min(deficit).min(self.surplus(from)).min(run.end - run.start);
