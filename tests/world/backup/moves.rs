@@ -193,7 +193,7 @@ impl Original {
         }
     }
 
-    /// The first backup after the order is certain to be from within the move. The others aim at
+    /// The first backup after the order is from within the move, unless that ends during a fault. The others aim at
     /// later steps, which may be over before the previous backup is.
     async fn move_and_back_up(&mut self) {
         let kind = self.kind;
@@ -309,10 +309,15 @@ impl Original {
         self.next_strike = self.soon();
     }
 
-    async fn back_up(&mut self, phases: std::ops::RangeInclusive<Phase>) {
+    async fn back_up(&mut self, mut phases: std::ops::RangeInclusive<Phase>) {
         // The node stops in the middle of this step, and the backup has what that leaves.
         if self.is_ordered && self.prng.below(4) == 0 {
             self.strike().await;
+            // The whole move may take less time than a restart.
+            let phase = self.kind.phase(&self.cluster.store(), &self.archive, true).await;
+            if phase == Ok(Phase::After) {
+                phases = Phase::After..=Phase::After;
+            }
         }
         let (cluster, (set, position)) = (&self.cluster, self.victim);
         // A drive that fails during a backup fails the backup.

@@ -147,6 +147,10 @@ mod tests {
         assert!(after.tolerates_less_than(before) && after.data_drives() < before.data_drives());
         let good = after.nearest_good(before, StorageClasses::default()).unwrap();
         assert_eq!((good.nodes, good.drives, good.set_drives), (4, 24, 12));
+        let five_nodes = of("http://n{1...5}/d{1...4}");
+        assert!(five_nodes.holds_no_more_than(before) && !five_nodes.gains_nothing_over(before));
+        let good = five_nodes.nearest_good(before, StorageClasses::default()).unwrap();
+        assert!(good.data_drives() > before.data_drives() && good.drives <= 25, "{good:?}");
         assert!(!of("/d{1...2}").gains_nothing_over(of("/d1")));
         assert!(!of("/d{1...4}").gains_nothing_over(of("/d{1...5}")));
     }

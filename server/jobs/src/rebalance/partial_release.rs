@@ -1,6 +1,6 @@
 //! Changes a forwarding record whose version cannot be copied at once (`docs/internals/rebalancing.md`,
-//! "Space"). It either releases the payloads that have moved, or leaves the others to overflow records, so
-//! that the key can return to this set.
+//! "Space"). It either releases the payloads that have moved, or leaves the others to overflow records if
+//! this set stays.
 
 use std::collections::BTreeSet;
 
@@ -96,7 +96,7 @@ impl Rebalancer {
         if seal.payloads().any(|layout| layout.is_co_staged()) {
             return Ok(false);
         }
-        registers.exclude_older_releases("keeping data for a cancelled move").await?;
+        registers.exclude_older_releases("keeping data for a full erasure set").await?;
         let upload = upload_at(home, &object, recoding_id(seal));
         for (at, layout) in
             self.store.payload_io().payloads_of(key, seal).await?.into_iter().enumerate()

@@ -404,10 +404,9 @@ impl Rebalancer {
                     Some(versions) => waiting = versions,
                     None => return all_kept(),
                 }
-                // A key cannot return before its forwarding record has ended.
+                // Otherwise a rebalance would not end, and the key could not return after a cancellation.
                 stays_here = waiting.lacks_room
                     && !waiting.has_failed
-                    && assignment.is_leaving(set)
                     && !assignment.is_leaving(from)
                     && !self.store.minio().may_have_keys();
                 for names in rewritings.iter().filter(|it| !copies_any(it, &waiting.scattered)) {

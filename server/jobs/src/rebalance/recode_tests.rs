@@ -3,9 +3,9 @@
 use basalt_engine::record::PAYLOADS_INLINE_MAX;
 use basalt_engine::seam::Clock;
 use basalt_engine::subset::DriveSet;
-use basalt_engine::units::{DriveIndex, SetIndex};
+use basalt_engine::units::{BlockCount, DriveIndex, SetIndex};
 use basalt_store::testing::{free_orphans, settle_all};
-use basalt_store::{ClassParity, NewUpload, ObjectInfo, Store, VersionName};
+use basalt_store::{BytesSource, ClassParity, NewUpload, ObjectInfo, PartName, Store, VersionName};
 use bytes::Bytes;
 
 use super::decommission_tests::{BUCKET, LENGTH, begin_upload, complete, get, put, run};
@@ -85,5 +85,38 @@ fn versions_from_an_outage_return_to_full_width_once_it_ends() {
             assert_eq!((step.versions, step.ends_pass()), (expected, true));
         }
         assert_shards(&store, &versions, (3, 1)).await;
+    });
+}
+
+#[test]
+fn a_version_that_is_larger_than_the_free_space_takes_a_new_parity_in_steps() {
+    const PART_BYTES: usize = 3_600_000;
+    run(3, 1, BlockCount(1 << 14), async |store, _| {
+        set_parity(&store, 2);
+        let (uploads, mut parts, mut bytes) = (store.uploads(), Vec::new(), Vec::new());
+        let id = uploads.create(BUCKET, &KEY, NewUpload::default()).await.unwrap();
+        for number in 1..=20 {
+            let body = Bytes::from(vec![number as u8; PART_BYTES]);
+            bytes.extend_from_slice(&body);
+            let mut body = BytesSource::new(body);
+            let part =
+                Box::pin(uploads.put_part(BUCKET, &KEY, &id, number, PART_BYTES as u64, &mut body))
+                    .await;
+            parts.push(PartName {
+                number,
+                etag: part.unwrap().etag.to_string(),
+                checksums: Vec::new(),
+            });
+        }
+        let (version, _) = complete(&store, &(KEY, id, parts)).await;
+        let free = store.rebalancer().statuses(SetIndex(0)).await[0].free_bytes;
+        assert!(
+            3 * free < bytes.len() as u64,
+            "a second copy fits into {free} bytes on each drive"
+        );
+
+        set_parity(&store, 1);
+        assert_eq!(store.inspector().update_parity(BUCKET, &KEY, version).await, Ok(true));
+        assert_shards(&store, &[(version, bytes.into())], (3, 1)).await;
     });
 }

@@ -192,3 +192,27 @@ fn rebalance_row(pool: &Value) -> [String; 3] {
     let used = format!("{:.1}%", 100.0 * pool["used"].as_f64().unwrap_or(0.0));
     [(pool["id"].number() + 1).to_string(), used, status]
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stalled_decommission_has_no_rate_and_no_time() {
+        let status = |stalled: bool| {
+            decommission_status(&json!({
+                "lastUpdate": "2027-01-01T00:00:10.000Z",
+                "decommissionInfo": {
+                    "startTime": "2027-01-01T00:00:00.000Z",
+                    "bytesDecommissioned": 10 << 20,
+                    "bytesLeft": 30 << 20,
+                    "objectsDecommissioned": 7,
+                    "stalled": stalled,
+                },
+            }))
+        };
+        let (moving, stalled) = (status(false), status(true));
+        assert!(moving.contains("/s, 30s left") && moving.ends_with("7 keys moved"), "{moving}");
+        assert!(stalled.contains("nothing is moving") && !stalled.contains("left"), "{stalled}");
+    }
+}

@@ -31,6 +31,8 @@ interface Pool {
     canceled: boolean;
     objectsDecommissioned: number;
     bytesDecommissioned: number;
+    /** What holds up some or all of the data, with its remedy. */
+    obstacle?: string;
   };
 }
 
@@ -152,6 +154,7 @@ function PoolSection({
       {state === "Decommissioning" && (
         <>
           <Decommission series={series} bytesLeft={bytesLeft} />
+          {info.obstacle && <p>Obstacle: {info.obstacle}</p>}
           <small>Data counts as moved when this pool releases it, which happens in batches.</small>
           <LastErrorOf
             all={workersNamed(activity, "rebalance").filter(
