@@ -2,8 +2,6 @@
 //! injected as data (wrong quorums or falsified messages), and must be detected within ten thousand
 //! seeds, or five of a scripted scenario.
 
-#![expect(clippy::print_stdout, reason = "what was found is the result of these tests")]
-
 use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};

@@ -80,7 +80,6 @@ fn hold(test: &str, count: u64, run: impl Fn(u64) -> Ran + Sync) -> Totals {
 }
 
 /// Runs seeds on all cores, and prints and returns their totals.
-#[expect(clippy::print_stdout, reason = "it says what the seeds came to")]
 fn hold_exactly(test: &str, count: u64, run: impl Fn(u64) -> Ran + Sync) -> Totals {
     trace();
     let mut totals = Totals::default();

@@ -18,7 +18,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     # Debian 12 has the oldest glibc that the packages support. Building the images needs mount namespaces.
     container:
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       options: --privileged
     steps:
       - uses: actions/checkout@v5

@@ -77,7 +77,7 @@ impl SlotState {
 /// A drive's acceptor state for one key.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct KeyState {
-    slots: SmallVec<[SlotState; 1]>,
+    slots: SmallVec<SlotState, 1>,
 }
 
 /// The bytes are not a key's state.
@@ -212,7 +212,7 @@ impl KeyState {
         };
         let slots = match &self.slots[..] {
             [] => SmallVec::new(),
-            [only] => SmallVec::from_buf([of_slot(only)]),
+            [only] => SmallVec::from([of_slot(only)]),
             _ => self.newest().map(of_slot).collect(),
         };
         Digest { slots, copy: None, generation, epoch: Epoch::default() }
@@ -452,7 +452,7 @@ impl KeyState {
     }
 
     pub fn decode(mut bytes: &[u8]) -> Result<Self, MalformedKeyState> {
-        let mut slots: SmallVec<[SlotState; 1]> = SmallVec::new();
+        let mut slots: SmallVec<SlotState, 1> = SmallVec::new();
         while !bytes.is_empty() {
             let (head, rest) =
                 bytes.split_at_checked(SLOT_BYTES).ok_or(MalformedKeyState("length"))?;

@@ -210,7 +210,7 @@ impl Index {
         self.encryption.note_other_records(key);
         if old.is_empty() {
             // A new key drops no references.
-            let added: SmallVec<[PayloadId; 2]> = self.named_by(&state).collect();
+            let added: SmallVec<PayloadId, 2> = self.named_by(&state).collect();
             self.set_key(key, state);
             self.add_references(key, &added);
             return FreedPayloads::new();
@@ -221,7 +221,7 @@ impl Index {
         // its payload is for the layer above to say.
         let superseding = superseding(old, &state).filter(|_| key.space() != Keyspace::Parts);
         self.set_key(key, state);
-        let mut added: SmallVec<[PayloadId; 2]> =
+        let mut added: SmallVec<PayloadId, 2> =
             after.iter().flat_map(|named| named.payloads.iter().copied()).collect();
         let mut freed = FreedPayloads::new();
         for named in &before {

@@ -20,7 +20,7 @@ struct State {
     reached: u64,
     failure: Option<Error>,
     /// By the number that they wait for: there may be very many.
-    waiting: BTreeMap<u64, SmallVec<[Waker; 1]>>,
+    waiting: BTreeMap<u64, SmallVec<Waker, 1>>,
 }
 
 impl Progress {

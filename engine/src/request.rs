@@ -371,7 +371,7 @@ pub struct SlotDigest {
 /// ascending order.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Digest {
-    pub slots: SmallVec<[SlotDigest; 1]>,
+    pub slots: SmallVec<SlotDigest, 1>,
     /// The co-staged payload or the small shard of the last slot, if it was requested and is here.
     pub copy: Option<SmallShard>,
     /// The set's generation as this drive knows it: where an absent key's slots begin.
@@ -501,7 +501,7 @@ pub struct ListEntry {
     /// then the group's first that this drive considers live.
     pub group_bytes: Option<u32>,
     /// The newest slots; almost always one.
-    pub slots: SmallVec<[ListedSlot; 1]>,
+    pub slots: SmallVec<ListedSlot, 1>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

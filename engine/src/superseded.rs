@@ -22,7 +22,7 @@ pub struct Superseded {
 }
 
 /// What a drive knew to be decided before a change of the key, and whether it was contended.
-pub type DecidedRecords = SmallVec<[(Slot, Record, bool); 2]>;
+pub type DecidedRecords = SmallVec<(Slot, Record, bool), 2>;
 
 pub fn before(state: &KeyState) -> DecidedRecords {
     let mut decided = DecidedRecords::new();

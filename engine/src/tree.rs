@@ -47,7 +47,7 @@ use piece::{BuiltPiece, MissingPage, Piece};
 use run::{Run, Runs};
 
 /// A row's key: its table number and a name within that table.
-pub type Subject = SmallVec<[u8; INLINE_BYTES]>;
+pub type Subject = SmallVec<u8, INLINE_BYTES>;
 const INLINE_BYTES: usize = 64;
 
 /// The tables, in their order. The numbers are stored.
@@ -88,7 +88,9 @@ impl Table {
             return Subject::from_vec([&[self as u8], name].concat());
         };
         room.copy_from_slice(name);
-        Subject::from_buf_and_len(inline, 1 + name.len())
+        let mut subject = Subject::from(inline);
+        subject.truncate(1 + name.len());
+        subject
     }
 }
 

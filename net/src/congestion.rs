@@ -178,7 +178,7 @@ impl Congestion {
         &self,
         value: impl Fn(&DriveLoad) -> T,
     ) -> impl Iterator<Item = T> {
-        let mut values: SmallVec<[T; SET_DRIVES_MAX]> = self.drives.iter().map(value).collect();
+        let mut values: SmallVec<T, SET_DRIVES_MAX> = self.drives.iter().map(value).collect();
         let middle =
             values.len().checked_sub(1).map(|last| *values.select_nth_unstable(last / 2).1);
         let most = middle.unwrap_or_default() * OUTLIER_FACTOR;

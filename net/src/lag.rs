@@ -168,7 +168,7 @@ impl Lag {
     }
 
     fn median(&self, value: impl Fn(&Reads) -> Duration) -> Duration {
-        let mut values: SmallVec<[Duration; SET_DRIVES_MAX]> =
+        let mut values: SmallVec<Duration, SET_DRIVES_MAX> =
             self.drives.iter().map(value).collect();
         *values.select_nth_unstable((self.drives.len() - 1) / 2).1
     }

@@ -291,7 +291,7 @@ impl SetLatency {
             if !std::mem::take(&mut self.is_changed[work]) {
                 continue;
             }
-            let mut takes: SmallVec<[P95; SET_DRIVES_MAX]> = self
+            let mut takes: SmallVec<P95, SET_DRIVES_MAX> = self
                 .drives
                 .iter()
                 .map(|drive| drive.takes[work])

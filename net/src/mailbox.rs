@@ -71,7 +71,7 @@ pub struct BatchInfo {
 /// Replies as they arrive.
 pub struct Replies {
     /// One channel for each request batch.
-    arrivals: SmallVec<[Rc<ReplyChannel>; 1]>,
+    arrivals: SmallVec<Rc<ReplyChannel>, 1>,
 }
 
 /// Collects the replies to one batch, on the requesting core.
@@ -188,7 +188,7 @@ impl Replies {
             watched: None,
         };
         let arrivals = Rc::new(ReplyChannel(RefCell::new(arrived)));
-        (ReplySender(Rc::clone(&arrivals)), Self { arrivals: smallvec::smallvec![arrivals] })
+        (ReplySender(Rc::clone(&arrivals)), Self { arrivals: [arrivals].into() })
     }
 
     /// No replies at all.

@@ -22,7 +22,7 @@ pub struct FailureDomains {
 impl FailureDomains {
     /// `nodes` has the node of each drive, by position.
     pub fn of<N: PartialEq>(nodes: impl IntoIterator<Item = N>) -> Self {
-        let mut names = SmallVec::<[N; SET_DRIVES_MAX]>::new();
+        let mut names = SmallVec::<N, SET_DRIVES_MAX>::new();
         let mut groups = [DriveSet::EMPTY; SET_DRIVES_MAX];
         for (drive, node) in (0..).map(DriveIndex).zip(nodes) {
             let known = names.iter().position(|name| *name == node);
@@ -94,8 +94,8 @@ impl FailureDomains {
     pub fn interleave(
         &self,
         drives: impl Iterator<Item = DriveIndex>,
-    ) -> SmallVec<[DriveIndex; SET_DRIVES_MAX]> {
-        let mut drives = SmallVec::<[_; SET_DRIVES_MAX]>::from_iter(drives);
+    ) -> SmallVec<DriveIndex, SET_DRIVES_MAX> {
+        let mut drives = SmallVec::<_, SET_DRIVES_MAX>::from_iter(drives);
         if self.count > 1 {
             let (mut earlier, mut ranks) = (DriveSet::EMPTY, [0; SET_DRIVES_MAX]);
             for drive in &drives {

@@ -50,7 +50,7 @@ impl ReplyBacklog {
     /// delays nothing.
     pub fn delay(&self, now: Moment) -> Duration {
         let current = self.peers.iter().filter(|it| now.0 < it.expires.load(Ordering::Relaxed));
-        let mut waits: SmallVec<[u64; 16]> =
+        let mut waits: SmallVec<u64, 16> =
             current.map(|it| it.length.load(Ordering::Relaxed)).collect();
         // One of the entries is this node's own.
         let majority = ((self.peers.len() - 1) / 2 + 1).max(2);

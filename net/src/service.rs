@@ -128,7 +128,7 @@ async fn run_handshake<R: Runtime, S: Stream>(
 
 pub(crate) fn draw_nonce(runtime: &impl Runtime) -> [u8; 32] {
     let mut nonce = [0; 32];
-    for half in nonce.chunks_exact_mut(16) {
+    for half in nonce.as_chunks_mut::<16>().0 {
         half.copy_from_slice(&runtime.random_u128().to_le_bytes());
     }
     nonce

@@ -10,8 +10,6 @@
 //! `BASALT_MODEL=long` adds the larger configurations. `docs/internals/protocol.md` describes the
 //! coverage, and `docs/internals/testing.md` the output.
 
-#![expect(clippy::print_stdout, reason = "what was explored is the result of these tests")]
-
 mod canaries;
 mod client;
 mod cluster_records;

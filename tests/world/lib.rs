@@ -234,7 +234,6 @@ fn run_script(
 struct OptionsReporter(String);
 
 impl Drop for OptionsReporter {
-    #[expect(clippy::print_stderr, reason = "a failed run tells its reader what it was")]
     fn drop(&mut self) {
         if std::thread::panicking() && std::env::var("BASALT_QUIET").is_err() {
             eprintln!("{}", self.0);

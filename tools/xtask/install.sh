@@ -109,14 +109,14 @@ provide() {
 is_at_least() { printf '%s\n' "$2" "$1" | sort --version-sort --check=quiet; }
 
 mkdir -p "$toolchains/bin"
-nextest=0.9.132 machete=0.9.1 node=20.20.2 go=1.26.8
+nextest=0.9.132 machete=0.9.1 node=26.10.0 go=1.27.5
 case $(uname -m) in aarch64) arch=arm64 ;; *) arch=amd64 ;; esac
 is_at_least "$(cargo nextest --version 2>/dev/null | awk 'NR == 1 { print $2 }')" $nextest ||
   provide cargo-nextest $nextest cargo-nextest compile cargo-nextest@$nextest
 cargo machete --version >/dev/null 2>&1 ||
   provide cargo-machete $machete cargo-machete compile cargo-machete@$machete
 # Debian 12 has Node.js 18 and Go 1.19, which are too old.
-is_at_least "$(command -v npm >/dev/null && node --print process.versions.node)" 20.15 ||
+is_at_least "$(command -v npm >/dev/null && node --print process.versions.node)" 26 ||
   provide nodejs ${node%.*} 'node npm npx' download "https://nodejs.org/dist/v$node/node-v$node-linux-${arch/amd/x}.tar.gz"
 
 if has_conda; then
@@ -132,8 +132,11 @@ fi
 
 "$full" || exit 0
 
-is_at_least "$(PATH=$PATH:/usr/local/go/bin go env GOVERSION 2>/dev/null)" go1.26 ||
-  provide go-nocgo ${go%.*} go download "https://go.dev/dl/go$go.linux-$arch.tar.gz"
+is_at_least "$(PATH=$PATH:/usr/local/go/bin go env GOVERSION 2>/dev/null)" go1.27 || {
+  # conda-forge has no Go 1.27.
+  once "go-$go" download "https://go.dev/dl/go$go.linux-$arch.tar.gz"
+  ln --symbolic --force "../go-$go/bin/go" "$toolchains/bin"
+}
 if command -v mvn >/dev/null; then once kafka-4.4.0 maven tools/harness/kafka.pom.xml; fi
 if has_conda; then
   once containers conda \

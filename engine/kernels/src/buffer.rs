@@ -176,12 +176,11 @@ impl Region {
         let offset_bytes = start.as_ptr() as usize - self.start.as_ptr() as usize;
         let first_block = u32::try_from(offset_bytes / BLOCK_BYTES).expect("a block of the arena");
         // The home core takes only the whole list, so a head that was reused meanwhile does no harm.
-        let _previous =
-            self.returned.fetch_update(Ordering::SeqCst, Ordering::Relaxed, |previous| {
-                // SAFETY: the buffer is aligned, and this thread owns it until the update succeeds.
-                unsafe { start.cast::<u32>().write(previous) };
-                Some(first_block)
-            });
+        let _previous = self.returned.try_update(Ordering::SeqCst, Ordering::Relaxed, |previous| {
+            // SAFETY: the buffer is aligned, and this thread owns it until the update succeeds.
+            unsafe { start.cast::<u32>().write(previous) };
+            Some(first_block)
+        });
         // The push comes before the look at `waiting`, and a waiter sets `waiting` before its last
         // look at the list; both are sequentially consistent, so one of the two sees the other.
         if self.waiting.load(Ordering::SeqCst) && self.waiting.swap(false, Ordering::SeqCst) {

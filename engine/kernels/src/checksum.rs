@@ -345,7 +345,8 @@ mod tests {
             let run = RunChecksums::parse_expected(head, PAYLOAD, 3, 5).expect("parses");
             assert_eq!(run.blocks(), blocks);
             assert_eq!(run.verify(data), Ok(()));
-            let crcs: Vec<u64> = data.chunks_exact(BLOCK_BYTES).map(crc64).collect();
+            let crcs: Vec<u64> =
+                data.as_chunks::<BLOCK_BYTES>().0.iter().map(|block| crc64(block)).collect();
             assert!(run.crcs(0..blocks).eq(crcs));
             let last = run.checksums(blocks - 1..blocks);
             let first_block = 5 * RUN_BLOCKS + blocks - 1;

@@ -214,7 +214,7 @@ impl Streams {
         let bytes = shortest.min(most_bytes);
         let mut states = [START; LANES_MAX];
         let mut inputs: [&[u8]; LANES_MAX] = [&[]; LANES_MAX];
-        let mut sha256 = SmallVec::<[_; LANES_MAX]>::new();
+        let mut sha256 = SmallVec::<_, LANES_MAX>::new();
         lanes.sort_by_key(|lane| self.stream(StreamId(lane.stream)).sha256.is_none());
         for (at, lane) in lanes.iter().enumerate() {
             let stream = self.stream(StreamId(lane.stream));
@@ -261,7 +261,7 @@ fn compress(
         _ => {
             for start in (0..inputs[0].len()).step_by(WARM_BYTES) {
                 let end = inputs[0].len().min(start + WARM_BYTES);
-                let warm: SmallVec<[_; LANES_MAX]> =
+                let warm: SmallVec<_, LANES_MAX> =
                     inputs.iter().map(|input| &input[start..end]).collect();
                 kernel.run(md5, &warm);
                 compress_sha256(sha256, &warm);

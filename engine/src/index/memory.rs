@@ -79,7 +79,7 @@ impl Index {
         lent: &PinnedPages,
     ) -> Vec<TreeLookupError> {
         let (set, position, mut lacks) = (self.set, self.position, Vec::new());
-        let mut named: SmallVec<[PayloadId; 4]> = SmallVec::new();
+        let mut named: SmallVec<PayloadId, 4> = SmallVec::new();
         let mut name =
             |record: &Record| record.payloads_on(set, position).for_each(|it| named.push(it));
         needs.record.into_iter().for_each(&mut name);

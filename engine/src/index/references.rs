@@ -13,7 +13,7 @@ pub(super) struct RecordReferences {
     pub(super) certified: bool,
     /// Of a record with a lineage: whether it keeps its predecessor.
     pub(super) keeps: Option<bool>,
-    pub(super) payloads: SmallVec<[PayloadId; 2]>,
+    pub(super) payloads: SmallVec<PayloadId, 2>,
 }
 
 /// Whether a record says that what `operation` staged belongs to another key, or may be listed by its manifest:
@@ -30,7 +30,7 @@ pub(super) fn names(
     state: &KeyState,
     set: SetIndex,
     position: u8,
-) -> SmallVec<[RecordReferences; 2]> {
+) -> SmallVec<RecordReferences, 2> {
     state
         .held()
         .map(|(slot, certified, record)| RecordReferences {

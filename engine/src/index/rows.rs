@@ -66,14 +66,14 @@ impl StoredPayload {
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Payload {
     /// The keys whose records name it, one for each record.
-    pub names: SmallVec<[Key; 1]>,
+    pub names: SmallVec<Key, 1>,
     pub held: Option<StoredPayload>,
     /// Nothing names it, and it is known to be no orphan.
     pub is_relocated: bool,
 }
 
 /// The secondary index rows of a key or payload.
-pub(super) type SecondaryRows = SmallVec<[Subject; 2]>;
+pub(super) type SecondaryRows = SmallVec<Subject, 2>;
 
 /// The table that holds such a state.
 pub(super) fn table_of(state: &KeyState) -> Option<Table> {
@@ -134,7 +134,7 @@ impl Payload {
         for span in self.stored().into_iter().flat_map(StoredLocation::spans) {
             let segment = regions.segment_of(span).expect("a payload stands in segments");
             let mut place = Table::Places.subject(&segment_name(segment));
-            place.extend_from_slice(&name);
+            place.extend_from_slice_copy(&name);
             if !marks.contains(&place) {
                 marks.push(place);
             }

@@ -16,7 +16,7 @@ const SPARES_MAX: usize = 256;
 pub(crate) struct Mutation {
     encoded: Vec<u8>,
     /// Small payloads, and where they belong in that: they are copied once, into the batch.
-    trailing: SmallVec<[(usize, Bytes); 1]>,
+    trailing: SmallVec<(usize, Bytes), 1>,
 }
 
 impl Mutation {

@@ -64,7 +64,7 @@ impl<'a, S: Storage> Window<'a, S> {
     /// Reads block by block where a long read failed.
     async fn load_singly(&mut self, length: BlockCount) -> Buffer {
         let mut whole = Buffer::zeroed(length);
-        for (index, block) in whole.chunks_exact_mut(BLOCK_BYTES).enumerate() {
+        for (index, block) in whole.as_chunks_mut::<BLOCK_BYTES>().0.iter_mut().enumerate() {
             let at = self.start.plus(BlockCount(index as u64));
             let (buffer, result) = self.storage.read(at, Buffer::zeroed(BlockCount(1))).await;
             match result {

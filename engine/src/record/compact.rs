@@ -30,7 +30,7 @@ impl Record {
         WORDS.iter().for_each(|at| put_number(out, read_u32(bytes, *at).into()));
         put_number(out, self.incarnation().0 ^ bucket.0);
         put_id(out, self.version().0 ^ operation);
-        for layout in layouts.chunks_exact(PAYLOAD_BYTES) {
+        for layout in layouts.as_chunks::<PAYLOAD_BYTES>().0 {
             LAYOUT_WORDS.iter().for_each(|at| put_number(out, read_u32(layout, *at).into()));
             put_number(out, read_u64(layout, 16) ^ self.size());
             put_id(out, read_u128(layout, 0) ^ operation);

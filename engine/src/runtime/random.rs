@@ -18,8 +18,8 @@ impl Generator {
     pub(super) fn from_kernel() -> std::io::Result<Self> {
         let seed = kernel_random()?;
         let mut state = [0u64; 4];
-        for (word, bytes) in state.iter_mut().zip(seed.chunks_exact(8)) {
-            *word = u64::from_le_bytes(bytes.try_into().expect("eight bytes"));
+        for (word, bytes) in state.iter_mut().zip(seed.as_chunks::<8>().0) {
+            *word = u64::from_le_bytes(*bytes);
         }
         // The all-zero state is the only one that never leaves itself.
         state[0] |= 1;

@@ -65,7 +65,7 @@ impl Signals {
             runtime.core.waiters.register(context.waker());
             let arrived = &self.shared.arrived;
             let taken = arrived
-                .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |count| count.checked_sub(1));
+                .try_update(Ordering::SeqCst, Ordering::SeqCst, |count| count.checked_sub(1));
             if taken.is_ok() { Poll::Ready(()) } else { Poll::Pending }
         })
         .await;

@@ -156,7 +156,7 @@ impl Medium {
     }
 
     pub(super) fn read(&self, at: u64, out: &mut [u8], prng: &mut Prng) {
-        for (block, at) in out.chunks_exact_mut(BLOCK_BYTES).zip(at..) {
+        for (block, at) in out.as_chunks_mut::<BLOCK_BYTES>().0.iter_mut().zip(at..) {
             block.copy_from_slice(bytes_of(&self.visible(at)));
             for write in self.in_flight.values() {
                 if let Some(content) = write.content_at(at) {
@@ -351,7 +351,9 @@ impl Odds {
 /// A block whose sectors come each from any of `contents`.
 fn tear(contents: &[Content], prng: &mut Prng) -> Content {
     let mut torn: Block = *bytes_of(&contents[0]);
-    for (sector, start) in torn.chunks_exact_mut(SECTOR_BYTES).zip((0..).step_by(SECTOR_BYTES)) {
+    for (sector, start) in
+        torn.as_chunks_mut::<SECTOR_BYTES>().0.iter_mut().zip((0..).step_by(SECTOR_BYTES))
+    {
         let source = bytes_of(&contents[prng.index(contents.len())]);
         sector.copy_from_slice(&source[start..start + SECTOR_BYTES]);
     }

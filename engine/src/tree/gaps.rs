@@ -33,7 +33,7 @@ impl Gap {
     /// The next row has this name, and is gone.
     pub(super) fn take_in(&mut self, name: &[u8]) {
         self.until.clear();
-        self.until.extend_from_slice(name);
+        self.until.extend_from_slice_copy(name);
         self.until.push(0);
         self.rows += 1;
     }

@@ -6,9 +6,7 @@ use std::rc::Rc;
 
 use super::page::Page;
 use super::{Row, Table};
-use crate::encoding::{
-    Fields, MalformedEntry, put_length_prefixed, put_number, read_u32, read_u64,
-};
+use crate::encoding::{Fields, MalformedEntry, put_length_prefixed, put_number, read_u32};
 
 /// From one row that is whole to the next.
 const ROWS_APART: usize = 16;
@@ -85,8 +83,8 @@ impl Writer {
 
 /// Bytes with which both begin.
 pub(super) fn shared(one: &[u8], other: &[u8]) -> usize {
-    let words = one.chunks_exact(8).zip(other.chunks_exact(8));
-    let same = 8 * words.take_while(|(one, other)| read_u64(one, 0) == read_u64(other, 0)).count();
+    let words = one.as_chunks::<8>().0.iter().zip(other.as_chunks::<8>().0);
+    let same = 8 * words.take_while(|(one, other)| one == other).count();
     same + one[same..].iter().zip(&other[same..]).take_while(|(one, other)| one == other).count()
 }
 

@@ -53,7 +53,7 @@ struct Bound(Subject);
 
 impl Bound {
     fn of(subject: &[u8]) -> Self {
-        Self(Subject::from_slice(subject))
+        Self(Subject::from(subject))
     }
 }
 

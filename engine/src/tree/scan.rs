@@ -32,7 +32,7 @@ pub type Visit<'a> = dyn FnMut(Row<'_>) -> Result<Step, MalformedEntry> + 'a;
 
 enum ScanScope {
     /// By their names. No name has a value in two of them.
-    Tables(SmallVec<[Table; 2]>),
+    Tables(SmallVec<Table, 2>),
     /// By their subjects, all rows of the runs that are merged into this one.
     Sources(usize),
 }

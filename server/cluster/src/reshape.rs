@@ -145,7 +145,7 @@ impl Layout {
         Ok(Self {
             given,
             choice,
-            plan: Some(plan).filter(|_| !is_obsolete),
+            plan: (!is_obsolete).then_some(plan),
             has_removed,
             topology,
             this,

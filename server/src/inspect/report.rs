@@ -272,7 +272,7 @@ mod tests {
 
     #[test]
     fn an_object() {
-        let digest = Digest { slots: smallvec::smallvec![slot(true, false)], ..Digest::default() };
+        let digest = Digest { slots: [slot(true, false)].into(), ..Digest::default() };
         let packed = StoredLocation::Packed {
             is_mirrored: false,
             checksum: 0,
@@ -299,9 +299,8 @@ mod tests {
     #[test]
     fn keys_are_counted_by_what_they_are() {
         let mut counted = Keys::default();
-        let unsettled =
-            Digest { slots: smallvec::smallvec![slot(true, false)], ..Digest::default() };
-        let settled = Digest { slots: smallvec::smallvec![slot(true, true)], ..Digest::default() };
+        let unsettled = Digest { slots: [slot(true, false)].into(), ..Digest::default() };
+        let settled = Digest { slots: [slot(true, true)].into(), ..Digest::default() };
         counted.count(&Key::new(Keyspace::Objects, Incarnation(1), b"a"), &unsettled);
         counted.count(&Key::new(Keyspace::Objects, Incarnation(1), b"b"), &settled);
         counted.count(&Key::new(Keyspace::System, Incarnation(0), b"bucket/x"), &settled);

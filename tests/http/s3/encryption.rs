@@ -78,7 +78,7 @@ fn check(world: &World, name: &str, headers: &Headers, body: &[u8]) {
     let (store, name) = (world.store.clone(), bytes::Bytes::from(name.to_owned()));
     let stored = async move { basalt_store::testing::stored(&store, "bucket", &name).await };
     let stored = world.simulation.block_on(&world.runtime, stored);
-    for sample in body.chunks_exact(16).step_by(body.len() / 64 + 1) {
+    for sample in body.as_chunks::<16>().0.iter().step_by(body.len() / 64 + 1) {
         assert!(!stored.windows(16).any(|there| there == sample), "it is in the clear");
     }
 }

@@ -59,7 +59,7 @@ pub(crate) fn missing_program() -> Option<String> {
     let mut python = Command::new("python3");
     let has_venv = command::output(python.args(["-c", "import ensurepip, venv"]), LIMIT).is_ok();
     let has_all = has_venv && chromium().is_some() && command::find_program("npm").is_some();
-    (!has_all).then(|| "Install Chromium, Node.js 20 and python3-venv.".to_owned())
+    (!has_all).then(|| "Install Chromium, Node.js 26 and python3-venv.".to_owned())
 }
 
 /// Installs the libraries that write the preview tests' Parquet files, and returns their interpreter.
@@ -121,7 +121,7 @@ fn succeed(arguments: &[&str]) -> Result<()> {
 
 fn npm(arguments: &[&str]) -> Result<Command> {
     let npm =
-        command::find_program("npm").context("there is no npm on PATH: install Node.js 20")?;
+        command::find_program("npm").context("there is no npm on PATH: install Node.js 26")?;
     let mut npm = Command::new(npm);
     npm.args(arguments).current_dir(command::repository().join("server/console"));
     npm.env("NO_COLOR", "1").env("PATH", command::search_path());

@@ -14,8 +14,8 @@ use crate::command;
 use crate::verdict::Verdict;
 
 const EXEMPT: &str = include_str!("../../../.ci/unlinted.txt");
-const OXLINT: &str = "oxlint@1.99.0";
-const PYTHON_TOOLS: [&str; 2] = ["ruff==0.17.8", "mypy==2.5.0"];
+const OXLINT: &str = "oxlint@1.101.0";
+const PYTHON_TOOLS: [&str; 2] = ["ruff==0.17.9", "mypy==2.5.0"];
 const LIMIT: Duration = Duration::from_secs(30 * 60);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -96,7 +96,7 @@ fn python(files: &[&str]) -> Result<String> {
     let tool = |name| Command::new(venv.join("bin").join(name));
     succeed(Command::new("python3").args(["-m", "venv"]).arg(&venv))?;
     succeed(tool("pip").args(["install", "--quiet"]).args(PYTHON_TOOLS))?;
-    succeed(tool("ruff").args(["check", "--no-cache"]).args(files))?;
+    succeed(tool("ruff").args(["check", "--no-cache", "--target-version=py314"]).args(files))?;
     let is_test = |path: &str| path.contains("tests/") || path.starts_with("tools/xtask/clients/");
     for source in files.iter().filter(|path| !is_test(path)) {
         succeed(tool("mypy").args(["--strict", "--cache-dir=/dev/null", source]))?;

@@ -97,9 +97,8 @@ mod tests {
             let mut sum = Crc64::default();
             let (first, rest) = whole.split_at(start);
             sum.add(first);
-            let blocks = rest.chunks_exact(BLOCK_BYTES);
-            let last = blocks.remainder();
-            blocks.for_each(|block| sum.add_block(crc64(block)));
+            let (blocks, last) = rest.as_chunks::<BLOCK_BYTES>();
+            blocks.iter().for_each(|block| sum.add_block(crc64(block)));
             sum.add(last);
             assert_eq!(sum.finish(), crc64(&whole), "{start}");
         }

@@ -25,7 +25,7 @@ const TILE_BLOCKS: usize = 256;
 #[repr(align(64))]
 struct Tile([Block; TILE_BLOCKS]);
 
-type PerShard<T> = SmallVec<[T; SET_DRIVES_MAX]>;
+type PerShard<T> = SmallVec<T, SET_DRIVES_MAX>;
 
 thread_local! {
     static ENCODER: RefCell<(DefaultEngine, Box<Tile>)> =

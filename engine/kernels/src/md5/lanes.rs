@@ -44,11 +44,10 @@ impl Kernel {
     pub(super) fn all() -> impl Iterator<Item = Self> {
         [
             #[cfg(target_arch = "x86_64")]
-            Some(Self::Avx512).filter(|_| {
-                is_x86_feature_detected!("avx512f") && is_x86_feature_detected!("avx512vl")
-            }),
+            (is_x86_feature_detected!("avx512f") && is_x86_feature_detected!("avx512vl"))
+                .then_some(Self::Avx512),
             #[cfg(target_arch = "x86_64")]
-            Some(Self::Avx2).filter(|_| is_x86_feature_detected!("avx2")),
+            is_x86_feature_detected!("avx2").then_some(Self::Avx2),
             #[cfg(target_arch = "aarch64")]
             Some(Self::Neon),
             Some(Self::Scalar),

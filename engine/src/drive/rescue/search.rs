@@ -69,7 +69,7 @@ impl Frames {
         for start in (region.start.0..end).step_by(BLOCKS_AT_ONCE as usize) {
             let length = BlockCount(BLOCKS_AT_ONCE.min(end - start));
             let blocks = storage.read_past_errors(BlockIndex(start), length).await;
-            let found = blocks.chunks_exact(BLOCK_BYTES).zip(start..);
+            let found = blocks.as_chunks::<BLOCK_BYTES>().0.iter().zip(start..);
             found
                 .filter_map(|(block, at)| Frame::in_block(block, BlockIndex(at)))
                 .for_each(|frame| frames.add(frame));

@@ -25,7 +25,7 @@ impl<S: Storage> ReadOnly<S> {
             return buffer;
         }
         let mut whole = Buffer::zeroed(length);
-        for (block, number) in whole.chunks_exact_mut(BLOCK_BYTES).zip(at.0..) {
+        for (block, number) in whole.as_chunks_mut::<BLOCK_BYTES>().0.iter_mut().zip(at.0..) {
             let read = self.0.read(BlockIndex(number), Buffer::unwritten(BlockCount(1))).await;
             if let (buffer, Ok(())) = read {
                 block.copy_from_slice(&buffer);

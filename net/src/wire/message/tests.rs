@@ -167,7 +167,7 @@ pub(in crate::wire) fn replies() -> Vec<Reply> {
         has_shards: true,
     };
     let digest = || Digest {
-        slots: smallvec::smallvec![state.clone()],
+        slots: [state.clone()].into(),
         copy: Some(shard()),
         generation: 3,
         epoch: Epoch(4),

@@ -183,7 +183,7 @@ impl Run<'_> {
         }
         let reset = |failures| (failures < OUTAGE_FAILURES).then_some(0);
         // A run that has stopped stays so, because it has dropped jobs.
-        let _ = self.outage_failures.fetch_update(Ordering::Relaxed, Ordering::Relaxed, reset);
+        let _ = self.outage_failures.try_update(Ordering::Relaxed, Ordering::Relaxed, reset);
         self.copied_bytes.fetch_add(job.entry.size, Ordering::Relaxed);
         let (copied, queued) =
             (self.copied.fetch_add(1, Ordering::Relaxed) + 1, self.queued.load(Ordering::Relaxed));

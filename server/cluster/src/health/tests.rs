@@ -61,7 +61,7 @@ fn start_writers(store: &SimStore) -> Rc<Cell<usize>> {
     for writer in 0..8 {
         let (store, written) = (store.clone(), written.clone());
         store.runtime().clone().spawn(async move {
-            for number in 0.. {
+            for number in 0..usize::MAX {
                 // Half of the writers overwrite one key again and again.
                 let key = format!("load/{writer}/{}", number * (writer % 2));
                 put_sized(&store, "bucket", &key, [100, 20_000][writer / 4]).await;

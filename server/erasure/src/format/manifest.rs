@@ -43,7 +43,7 @@ pub(crate) fn decode(bytes: &Bytes) -> Option<Manifest> {
     if &header[..8] != MAGIC || bytes.len() != end.max(BYTES_MIN) {
         return None;
     }
-    let layouts = bytes[HEADER_BYTES..parts_at].chunks_exact(LAYOUT_BYTES);
+    let layouts = bytes[HEADER_BYTES..parts_at].as_chunks::<LAYOUT_BYTES>().0.iter();
     let payloads = layouts.map(|bytes| Layout::decode(bytes).ok()).collect::<Option<_>>()?;
     Some(Manifest { payloads, parts: bytes.slice(parts_at..end) })
 }

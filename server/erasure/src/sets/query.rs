@@ -24,7 +24,7 @@ use basalt_net::mailbox::{BatchInfo, Mailbox, Replies, ReplyObserver};
 use basalt_net::node::NodeIndex;
 use basalt_net::queueing_delay::QueueingDelay;
 use basalt_net::quorum::Quorums;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::ErasureSets;
 use super::overload::SetLoad;
@@ -392,14 +392,14 @@ impl ErasureSets {
             return (first, nearest.next());
         }
         let by_rest = around.clone().filter(|drive| !rests(drive)).chain(around.filter(rests));
-        let mut nodes: SmallVec<[Option<NodeIndex>; SET_DRIVES_MAX]> = smallvec![None];
+        let mut nodes: SmallVec<Option<NodeIndex>, SET_DRIVES_MAX> = [None].into();
         let mut turn = |node| {
             nodes.iter().position(|known| *known == node).unwrap_or_else(|| {
                 nodes.push(node);
                 nodes.len() - 1
             })
         };
-        let mut ranked: SmallVec<[_; SET_DRIVES_MAX]> =
+        let mut ranked: SmallVec<_, SET_DRIVES_MAX> =
             by_rest.map(|drive| ((rests(&drive), turn(away(&drive))), drive)).collect();
         ranked.sort_by_key(|(rank, _)| *rank);
         let mut asked = ranked.iter().take(count).map(|(_, drive)| *drive);
@@ -433,7 +433,7 @@ impl ErasureSets {
     /// Whether a payload can still be completed if one drive, or one other node, takes no shards.
     pub fn survives_a_node(&self, set: SetIndex, class: StorageClass) -> bool {
         let drives = DriveSet::all(self.drive_count(set)).iter();
-        let mut nodes: SmallVec<[NodeIndex; SET_DRIVES_MAX]> =
+        let mut nodes: SmallVec<NodeIndex, SET_DRIVES_MAX> =
             drives.filter_map(|drive| self.mailbox().remote_node(set, drive)).collect();
         nodes.sort_unstable();
         let most = nodes.chunk_by(NodeIndex::eq).map(<[_]>::len).max().unwrap_or(1);

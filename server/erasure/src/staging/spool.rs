@@ -66,7 +66,7 @@ struct Chunk {
     /// Includes the tag.
     bytes: usize,
     /// Every drive that may have a copy. The last ones do.
-    drives: SmallVec<[Drive; COPIES]>,
+    drives: SmallVec<Drive, COPIES>,
 }
 
 impl Chunk {
@@ -177,7 +177,7 @@ impl Spool {
         while written.len() < COPIES && !self.drives.is_empty() {
             let tried =
                 self.drives.split_off(self.drives.len().saturating_sub(COPIES - written.len()));
-            self.chunks.back_mut().expect("it was added").drives.extend_from_slice(&tried);
+            self.chunks.back_mut().expect("it was added").drives.extend_from_slice_copy(&tried);
             let writes = tried.iter().map(|drive| self.write(*drive, payload, &buffer));
             for (drive, result) in tried.iter().zip(join_all(writes).await) {
                 result.map_or_else(|error| failure = error, |()| written.push(*drive));

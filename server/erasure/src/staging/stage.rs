@@ -332,9 +332,9 @@ async fn fill_stripe<B: AsMut<[u8]>>(
 /// Computes the parity shards at `place`.
 fn encode<B: AsRef<[u8]> + AsMut<[u8]>>(layout: &Layout, shards: &mut [B], place: Range<usize>) {
     let (data, parity) = shards.split_at_mut(usize::from(layout.data_shards));
-    let data: smallvec::SmallVec<[&[u8]; 16]> =
+    let data: smallvec::SmallVec<&[u8], 16> =
         data.iter().map(|shard| &shard.as_ref()[place.clone()]).collect();
-    let mut parity: smallvec::SmallVec<[&mut [u8]; 16]> =
+    let mut parity: smallvec::SmallVec<&mut [u8], 16> =
         parity.iter_mut().map(|shard| &mut shard.as_mut()[place.clone()]).collect();
     let codec = codec::codec_for(layout.codec).expect("layouts name known codecs");
     codec.encode(&data, &mut parity);

@@ -47,7 +47,7 @@ impl CorsRequest {
         // As S3 has it, what a request says that it asks for counts where it is no preflight, too.
         let names = headers.get(ACCESS_CONTROL_REQUEST_HEADERS);
         let names = names.map(|names| String::from_utf8_lossy(names.as_bytes()).into_owned());
-        let own = Some(method.as_str()).filter(|_| !is_preflight);
+        let own = (!is_preflight).then_some(method.as_str());
         let method = text(ACCESS_CONTROL_REQUEST_METHOD).or(own);
         let target = match domains.bucket(headers) {
             Some(bucket) => Target::hosted(bucket, uri.path(), None),

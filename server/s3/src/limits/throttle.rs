@@ -73,7 +73,7 @@ impl Throttle {
 impl CounterGuard {
     fn below(limit: usize, count: &Arc<AtomicUsize>) -> Option<Self> {
         let one_more = |count| (count < limit).then_some(count + 1);
-        count.fetch_update(Relaxed, Relaxed, one_more).ok().map(|_| Self(Arc::clone(count)))
+        count.try_update(Relaxed, Relaxed, one_more).ok().map(|_| Self(Arc::clone(count)))
     }
 }
 

@@ -200,7 +200,7 @@ impl TargetQueues {
         let disposals = dispose(&round.keys, &attempt.outcomes, held);
         let has_failed = attempt.outage.is_some() || !attempt.retry_after.is_zero();
         progress.queued.failures = progress.queued.failures.min(OUTAGE_DOUBLINGS_MAX);
-        self.schedule(&mut progress.queued, Some(&attempt).filter(|_| has_failed));
+        self.schedule(&mut progress.queued, has_failed.then_some(&attempt));
         let mut set_aside = Vec::new();
         for (index, disposal) in disposals.iter().enumerate() {
             if *disposal == Disposal::Hold {

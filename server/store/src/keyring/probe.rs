@@ -20,7 +20,7 @@ impl Keyring {
     pub async fn probe_forever(&self) {
         let services = self.state.services.borrow().clone();
         let (mut offline, counters) = (BTreeSet::new(), &services.counters);
-        for round in 0.. {
+        for round in 0..u64::MAX {
             for (index, client) in services.clients.iter().enumerate() {
                 let service = client.name();
                 let is_due = round % PROBES_PER_KEY_TEST == 0 || offline.contains(service);

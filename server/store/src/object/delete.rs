@@ -290,7 +290,7 @@ impl WritableKey {
             }
             // Delete markers expire too.
             let is_weighed = version.record.kind().is_live() || standing.is_some();
-            condition.check(Some(&version.record).filter(|_| is_weighed))?;
+            condition.check(is_weighed.then_some(&version.record))?;
             let now = self.runtime().times();
             let record = &version.record;
             let protection = record.extension().protection;

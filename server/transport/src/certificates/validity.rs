@@ -21,7 +21,7 @@ pub struct Validity {
 
 impl Validity {
     pub(super) fn of(file: PathBuf, der: &[u8]) -> Option<Self> {
-        let validity = Certificate::from_der(der).ok()?.tbs_certificate.validity;
+        let validity = *Certificate::from_der(der).ok()?.tbs_certificate().validity();
         let [begins, ends] =
             [validity.not_before, validity.not_after].map(|it| it.to_unix_duration());
         Some(Self { file, begins, ends })

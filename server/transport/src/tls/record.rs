@@ -123,7 +123,7 @@ impl TrafficKey {
         &mut self,
         header: &[u8],
         text_bytes: usize,
-    ) -> ([u8; NONCE_BYTES], SmallVec<[u8; 16]>) {
+    ) -> ([u8; NONCE_BYTES], SmallVec<u8, 16>) {
         let (sequence, mut nonce) = (self.sequence.to_be_bytes(), self.iv);
         self.sequence += 1;
         nonce[NONCE_BYTES - 8..].iter_mut().zip(sequence).for_each(|(byte, mask)| *byte ^= mask);

@@ -384,7 +384,7 @@ impl Session {
                 length += self.update_key(&mut out[length..])?;
             }
             // Short slices share a record, which costs a copy. A long one begins its own.
-            let (mut pieces, mut room) = (SmallVec::<[&[u8]; 8]>::new(), PLAINTEXT_BYTES_MAX);
+            let (mut pieces, mut room) = (SmallVec::<&[u8], 8>::new(), PLAINTEXT_BYTES_MAX);
             while let Some(slice) = next
                 && room > 0
                 && (pieces.is_empty() || slice.len() < PLAINTEXT_BYTES_MAX)

@@ -46,8 +46,8 @@ impl<'a> Operator<'a> {
     pub(super) async fn set_up(world: &'a World) -> Self {
         let (mut operator, options) = (Self { world, targets: BTreeMap::new() }, &world.options);
         let are_sites = options.topology == Topology::Sites;
-        for site in 0..options.deployments {
-            if options.lifecycles[site].transition_days.is_some() {
+        for (site, lifecycle) in options.lifecycles[..options.deployments].iter().enumerate() {
+            if lifecycle.transition_days.is_some() {
                 operator.add_tier(site).await;
             }
             if site == 0 || !are_sites {

@@ -66,8 +66,8 @@ const fn go_library(package: &'static str, part: &'static str) -> Origin {
 
 pub(super) const MC: Origin =
     go("github.com/minio/mc", "v0.0.0-20250313080218-cf909e1063a9", ".", "mc");
-const RCLONE: Origin = go("github.com/rclone/rclone", "v1.76.0", ".", "rclone");
-const RESTIC: Origin = go("github.com/restic/restic", "v0.18.1", "./cmd/restic", "restic");
+const RCLONE: Origin = go("github.com/rclone/rclone", "v1.76.1", ".", "rclone");
+const RESTIC: Origin = go("github.com/restic/restic", "v0.20.0", "./cmd/restic", "restic");
 const S5CMD: Origin = go("github.com/peak/s5cmd/v2", "v2.3.0", ".", "s5cmd");
 const OPENLDAP: Origin = Origin::Beside {
     program: "/usr/sbin/slapd",

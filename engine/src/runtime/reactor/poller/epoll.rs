@@ -38,7 +38,7 @@ struct WatchedSocket {
     /// The descriptor, and above it a part of the first watch's token. A closed descriptor stays
     /// registered while a duplicate exists, and its events must not reach the next socket of that number.
     key: mio::Token,
-    watches: SmallVec<[(Token, Interest); 2]>,
+    watches: SmallVec<(Token, Interest), 2>,
 }
 
 impl EpollPoller {

@@ -63,7 +63,7 @@ impl<'a, S: Write + Unpin> HeadStream<'a, S> {
         if self.spelled.is_empty() {
             return Pin::new(&mut self.stream).poll_write_vectored(task, slices);
         }
-        let mut all = SmallVec::<[IoSlice<'_>; 4]>::from_slice(slices);
+        let mut all = SmallVec::<IoSlice<'_>, 4>::from(slices);
         // hyper may have added a head of its own, for an error.
         all.truncate(if slices[0].len() == self.spelled.len() { slices.len() } else { 1 });
         all[0] = IoSlice::new(&self.spelled);

@@ -287,7 +287,7 @@ impl ChunkChain {
 pub(crate) fn parse_sha256(hex: &[u8]) -> Option<[u8; 32]> {
     let hex: &[u8; 64] = hex.try_into().ok()?;
     let mut bytes = [0; 32];
-    for (byte, digits) in bytes.iter_mut().zip(hex.chunks_exact(2)) {
+    for (byte, digits) in bytes.iter_mut().zip(hex.as_chunks::<2>().0) {
         *byte = hex_digit(digits[0])? << 4 | hex_digit(digits[1])?;
     }
     Some(bytes)
