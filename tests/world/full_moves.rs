@@ -13,7 +13,7 @@ use basalt_engine::record::{Fields, Kind as RecordKind, Layout, Record};
 use basalt_engine::seam::{Clock, Moment, Random};
 use basalt_engine::sim::Prng;
 use basalt_engine::units::{BLOCK_BYTES, OperationId, PayloadId, SetIndex};
-use basalt_jobs::{Jobs, PoolError};
+use basalt_jobs::{Jobs, PoolError, ReshapePhase};
 use basalt_net::update::WriteIntent;
 use basalt_store::{
     Body, Condition, Error, ObjectInfo, Put, Span, StorageClass, Versioning, VersioningExclusions,
@@ -77,7 +77,7 @@ pub fn run(seed: u64) -> Ran {
         part_bytes: (drives - usize::from(parity)) * (60 << 20) / large_parts as usize,
         fill_percent: 75 + prng.below(11),
         has_damage: prng.coin(),
-        cancels_after: (kind != Kind::Rebalance && prng.below(3) == 0)
+        cancels_after: (kind != Kind::Rebalance && prng.below(3) == 0 || seed % 8 == 1)
             .then(|| prng.duration(Duration::ZERO..20 * SECOND)),
         power_cuts: prng.below(2) * prng.below(6),
     };
@@ -310,7 +310,9 @@ impl Run {
                 "no obstacle is named: {status:?}"
             );
             let advises = |words: &str| status.obstacles.iter().any(|it| it.contains(words));
-            if advises(&format!("mark-lost ALIAS {BUCKET} -- '{CORRUPT}'")) {
+            // A cancelled reshape has to end without the loss of anything.
+            if !status.is_reverting && advises(&format!("mark-lost ALIAS {BUCKET} -- '{CORRUPT}'"))
+            {
                 let mark = async |store: SimStore| {
                     store.rebalancer().mark_lost(BUCKET, CORRUPT.as_bytes()).await
                 };
@@ -362,6 +364,7 @@ struct Status {
     /// The sets that are gone, once no key or payload has to move.
     removed: Option<Range<u16>>,
     is_stalled: bool,
+    is_reverting: bool,
     obstacles: Vec<String>,
     /// For the message of a failure: each set's partitions, and the free, used and total KiB of its first drive.
     #[expect(dead_code, reason = "it is printed")]
@@ -377,6 +380,7 @@ impl Status {
         for set in store.sets().indexes().filter(|set| !assignment.is_closed(*set)) {
             totals.push(RebalanceTotals::read(&store, set, &assignment).await?);
         }
+        let is_reverting = plan.as_ref().is_some_and(|plan| plan.phase == ReshapePhase::Reverting);
         let has_ended = assignment.sets() == usize::from(store.sets().count())
             && !assignment.has_moves_left()
             && assignment.decommission().is_none()
@@ -395,6 +399,7 @@ impl Status {
         }
         Ok(Self {
             sets,
+            is_reverting,
             removed: has_ended.then(|| closed.map_or(0..0, |it| it.sets.clone())),
             is_stalled: totals.iter().all(|set| set.is_stalled(store.runtime().wall().0)),
             obstacles: totals.into_iter().filter_map(|set| set.obstacle).collect(),

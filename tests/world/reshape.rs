@@ -93,7 +93,8 @@ pub(super) async fn begin(runtime: &SimRuntime, shared: &Rc<Shared>, grown: &Mac
     ask(runtime, shared, async move |store: SimStore| {
         let rebalancer = store.for_records().rebalancer();
         let drive_bytes = rebalancer.smallest_drive_bytes(old.clone()).await;
-        let [old, new] = [old, new].map(|sets| ReshapeSide { sets, drive_bytes });
+        let [old, new] =
+            [old, new].map(|sets| ReshapeSide { sets, drive_bytes, original_bytes: 0 });
         let (phase, deployment) = (ReshapePhase::Planned, store.sets().deployment().to_string());
         let plan = Reshape { revision: 0, id: 0, phase, deployment, old, new, change };
         loop {

@@ -32,6 +32,7 @@ pub use lifecycle::{ExpiryCounts, Lifecycle, LifecyclePass, LifecycleStep};
 pub use purge::{Purge, Purged, Purger};
 pub use rebalance::Rebalancer;
 pub use rebalance::commands::PoolError;
+pub use rebalance::largest::LargestPayload;
 pub use rebalance::obstacle::Obstacle;
 pub use rebalance::overflow::OverflowProgress;
 pub use rebalance::partitions::{LogMoveProgress, MoveStart};

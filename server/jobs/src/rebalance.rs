@@ -8,6 +8,7 @@ mod closing;
 pub(crate) mod commands;
 #[cfg(test)]
 pub(crate) mod decommission_tests;
+pub(crate) mod largest;
 mod lost;
 pub(crate) mod obstacle;
 mod open_uploads;
@@ -21,6 +22,7 @@ pub(crate) mod payloads;
 pub(crate) mod recode;
 #[cfg(test)]
 mod recode_tests;
+mod release;
 pub(crate) mod reshape;
 mod rewrite;
 mod room;

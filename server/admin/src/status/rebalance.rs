@@ -4,6 +4,7 @@
 //! A pool is reported as completed only when no move is running or due, and each of its erasure
 //! sets has verified under the current assignment that it holds no data of other sets.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::rc::Rc;
 
@@ -23,6 +24,7 @@ use super::pools::sum_without_parity;
 use super::usage::NEVER;
 
 const NANOS_PER_MS: u64 = 1_000_000;
+const OBSTACLES_NAMED: usize = 4;
 const OFFLINE_DRIVES_NAMED: usize = 8;
 
 pub(crate) struct RebalanceInputs {
@@ -79,7 +81,10 @@ impl RebalanceInputs {
         let sources = &self.moved[sources.start.into()..sources.end.into()];
         let is_stalled = sources.iter().all(|set| set.is_stalled(self.now_ms));
         // A cancelled reshape waits for the other pool.
-        let mut obstacle = sources.iter().chain(&self.moved).find_map(|set| set.obstacle.clone());
+        let obstacles =
+            BTreeSet::from_iter(self.moved.iter().filter_map(|set| set.obstacle.as_deref()));
+        let obstacles = Vec::from_iter(obstacles.into_iter().take(OBSTACLES_NAMED));
+        let mut obstacle = (!obstacles.is_empty()).then(|| obstacles.join(". Also, "));
         let offline = sets.iter().flat_map(|set| {
             let all = DriveSet::all(set.quorums.drives).iter();
             let offline = all.filter(|drive| set.drive_state(*drive) == DriveState::Offline);

@@ -9,7 +9,7 @@ use basalt_config::topology::reshape::{LayoutChange, Layouts, PoolDrives};
 use basalt_config::topology::storage_class::StorageClasses;
 use basalt_config::topology::tolerance::Tolerance;
 use basalt_engine::units::SetIndex;
-use basalt_jobs::{Jobs, PoolError, Reshape, ReshapePhase, ReshapeSide};
+use basalt_jobs::{Jobs, LargestPayload, PoolError, Reshape, ReshapePhase, ReshapeSide};
 use basalt_store::{Error, Result};
 use futures_util::future::{LocalBoxFuture, join_all};
 use serde::Serialize;
@@ -145,18 +145,42 @@ impl Reshaper {
         let old = ReshapeSide {
             drive_bytes: rebalancer.smallest_drive_bytes(old_sets.clone()).await,
             sets: old_sets,
+            original_bytes: 0,
         };
         let (drive_bytes, can_begin) =
             self.check_nodes((&change, &old.sets), &layouts, &mut findings).await;
         let drive_bytes = drive_bytes.unwrap_or(old.drive_bytes);
-        let new = ReshapeSide { sets: sets.count()..sets.count() + after.sets as u16, drive_bytes };
-        let capacities = vec![drive_bytes * (after.data_drives() / after.sets) as u64; after.sets];
         let (bytes, keys) = rebalancer.reshape_size(old.sets.clone()).await?;
         let shares_drives = !layouts.combined.shared_directories().is_empty();
-        match rebalancer
-            .check_reshape(old.sets.clone(), &capacities, shares_drives && !can_begin)
-            .await
-        {
+        let largest = match shares_drives {
+            true => Box::pin(rebalancer.largest_payload(old.sets.clone())).await?,
+            false => LargestPayload::default(),
+        };
+        if largest.is_partial {
+            findings.notes.push(
+                "not every object was checked; one that was uploaded in a single request of more than 5 GiB needs room for a second copy".to_owned(),
+            );
+        }
+        let (first, original_bytes) = (sets.count(), largest.shard_bytes);
+        let new =
+            ReshapeSide { sets: first..first + after.sets as u16, drive_bytes, original_bytes };
+        let check = async |drive_bytes: u64| {
+            let capacities =
+                vec![drive_bytes * (after.data_drives() / after.sets) as u64; after.sets];
+            rebalancer
+                .check_reshape(old.sets.clone(), &capacities, shares_drives && !can_begin)
+                .await
+        };
+        let checked = match (
+            check(drive_bytes).await,
+            check(drive_bytes.saturating_sub(original_bytes)).await,
+        ) {
+            (Ok(()), Err(PoolError::NoSpaceToReshape { .. })) => {
+                Err(PoolError::NoRoomForObject { object: largest.object })
+            }
+            (without, with) => without.and(with),
+        };
+        match checked {
             Err(PoolError::Store(error)) => return Err(error),
             checked => findings.obstacles.extend(checked.err().map(|error| error.to_string())),
         }
@@ -207,7 +231,7 @@ impl Reshaper {
         let (before, numbers): (Vec<PoolDrives>, Vec<Range<u16>>) = in_use.unzip();
         let pool = match &request.pool {
             Some(name) => before.iter().position(|pool| pool.argument == *name),
-            None => Some(0).filter(|_| before.len() == 1),
+            None => (before.len() == 1).then_some(0),
         };
         let Some(pool) = pool else {
             if self.store.rebalancer().reshape().await?.is_some_and(|it| !it.phase.is_finished()) {

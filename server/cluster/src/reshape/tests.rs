@@ -25,7 +25,8 @@ fn topology(argument: &str) -> Topology {
 fn plan(phase: ReshapePhase, revision: u32) -> Reshape {
     let change =
         LayoutChange::parse(topology(OLD).pool_drives(), 0, vec![NEW.into()], (None, 9000));
-    let [old, new] = [0..1, 1..2].map(|sets| ReshapeSide { sets, drive_bytes: 1 << 30 });
+    let [old, new] =
+        [0..1, 1..2].map(|sets| ReshapeSide { sets, drive_bytes: 1 << 30, original_bytes: 0 });
     Reshape { revision, id: 1, phase, deployment: "one".into(), old, new, change: change.unwrap() }
 }
 

@@ -4,6 +4,7 @@
 
 pub mod moved;
 mod overflow;
+mod releases;
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -24,6 +25,7 @@ use crate::runner::{
     Context, Next, Ownership, Reporter, Runner, Schedule, Scope, StepResult, Worker,
 };
 use moved::{RebalanceTotals, latest_decommission};
+use releases::RecentReleases;
 
 /// Shorter than the restart of a restored set.
 const SET_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -57,6 +59,7 @@ pub(super) async fn run(runner: Runner, store: Store, set: SetIndex, ownership: 
         data_obstacle: None,
         overflow_obstacle: Rc::clone(&overflow_obstacle),
         was_held_up: false,
+        released: RecentReleases::default(),
         moved: Rc::clone(&moved),
     };
     let returning =
@@ -107,6 +110,7 @@ pub(super) struct SetRebalancer {
     overflow_obstacle: Rc<RefCell<Option<Obstacle>>>,
     /// Whether the last step had an obstacle of its own, so that this one probably repeats its scan.
     was_held_up: bool,
+    released: RecentReleases,
     /// `None` while another node works.
     moved: Rc<RefCell<Option<RebalanceTotals>>>,
 }
@@ -133,7 +137,12 @@ impl Worker for SetRebalancer {
         let failure = activity.as_ref().err().map(|error| Obstacle::Interrupted(error.to_string()));
         let obstacle = self.obstacle.take().or(failure.filter(|_| self.is_interrupted));
         self.was_held_up = obstacle.is_some();
-        let obstacle = obstacle.max(self.data_obstacle.clone()).map(|it| it.to_string());
+        let is_releasing = self.released.bytes(self.store.runtime().now()) > 0;
+        let obstacle = match obstacle.max(self.data_obstacle.clone()) {
+            Some(it) if it.is_lack_of_space() && is_releasing => Some(Obstacle::Release),
+            obstacle => obstacle,
+        };
+        let obstacle = obstacle.map(|it| it.to_string());
         self.note(|moved| RebalanceTotals { obstacle, ..moved });
         if let (Err(error), false) =
             (&activity, std::mem::replace(&mut self.is_interrupted, activity.is_err()))
@@ -451,6 +460,7 @@ impl SetRebalancer {
         let now = || self.store.runtime().now();
         let rebalancer = self.store.rebalancer();
         let held = rebalancer.held_bytes(set).await;
+        let held = held.map(|held| self.released.still_to_move(held, before.left_bytes, now()));
         let followed = rebalancer.rebalance_payloads(set, |followed| {
             reporter.set_pass_position(followed.seals, report.all);
             let last = std::mem::replace(&mut counted, (followed.ended, followed.bytes));
@@ -483,6 +493,7 @@ impl SetRebalancer {
             failed_bytes: followed.failed_bytes,
             ..moved
         });
+        self.released.add(followed.bytes, self.store.runtime().now());
         self.data_obstacle.clone_from(&followed.obstacle);
         reporter.finish_pass();
         if followed.ended > 0 {

@@ -36,13 +36,7 @@ impl Registers {
             // The map may have changed since the payload was staged. Clearing the epoch makes the
             // write check that the shards still exist.
             let before = KeyRead { epoch: None, ..this.read_key(set, &key).await? };
-            let home = (home, first_term(self.sets().epoch(home)));
-            let record = Record::encode(&Fields {
-                size: layout.bytes,
-                form: PayloadForm::Inline,
-                payloads: vec![layout],
-                ..this.system_record(overflow::metadata(owner, home, true)).fields()
-            });
+            let record = this.overflow_record((home, owner), layout);
             let write = Write::staged(key, record, Condition::Absent, &before, None);
             match this.write_key(set, write).await {
                 // The object's own record has not been proposed, so for the client the write has
@@ -53,6 +47,35 @@ impl Registers {
                 Ok(()) if this.assignment().await?.is_leaving(set) => Err(Error::Moved),
                 written => written,
             }
+        })
+    }
+
+    /// Decides an overflow record for a payload that a forwarding record retains, unless it has one.
+    pub async fn adopt_as_overflow(
+        &self,
+        (home, owner): (SetIndex, &Key),
+        layout: Layout,
+    ) -> Result<()> {
+        let (this, set) = (self.for_records(), SetIndex(layout.set));
+        let key = overflow::key(owner, layout.payload);
+        let before = this.read_key(set, &key).await?;
+        if before.live().is_some() {
+            return Ok(());
+        }
+        this.write_key(
+            set,
+            Write::repeated(key, this.overflow_record((home, owner), layout), &before),
+        )
+        .await
+    }
+
+    fn overflow_record(&self, (home, owner): (SetIndex, &Key), layout: Layout) -> Record {
+        let home = (home, first_term(self.sets().epoch(home)));
+        Record::encode(&Fields {
+            size: layout.bytes,
+            form: PayloadForm::Inline,
+            payloads: vec![layout],
+            ..self.system_record(overflow::metadata(owner, home, true)).fields()
         })
     }
 

@@ -48,6 +48,8 @@ pub(super) struct Space {
     margin: u64,
     /// What clients may take during a decommission. A few exhausted drives do not count.
     unreserved: u64,
+    reserve: u64,
+    /// Of the smallest drive that is not exhausted.
     capacity: u64,
     used: u64,
 }
@@ -66,7 +68,13 @@ impl Space {
             free: free[0],
             margin: capacities().fold(capacity, u64::max) / MARGIN_DIVISOR,
             unreserved: usable.map_or(0, |free| free.saturating_sub(reserve)),
-            capacity: smallest,
+            reserve,
+            capacity: drives
+                .iter()
+                .filter(|it| Some(&it.free_bytes) >= usable)
+                .map(|it| it.capacity_bytes)
+                .min()
+                .unwrap_or(0),
             used: drives.iter().map(|it| it.payload_bytes).max().unwrap_or(0),
         }
     }
@@ -194,18 +202,27 @@ impl Stager {
         let measure = async |set| (set, self.measure(set).await);
         let sets = join_all(self.sets().indexes().map(measure)).await;
         let (mut capacity, mut used, mut unreserved) = (0, 0, None::<u64>);
+        let of_leaving = sets.iter().filter(|(set, _)| leaving.contains(&set.0));
+        let freed =
+            of_leaving.filter_map(|(_, space)| Some(space.as_ref()?.used)).max().unwrap_or(0);
         for &(set, space) in &sets {
             let data = self.data_drives(set, StorageClass::Standard);
             used += space.map_or(0, |it| it.used * data);
             if !leaving.contains(&set.0) {
-                capacity += space.map_or(assignment.share_bytes(set), |it| it.capacity * data);
+                // A shared drive gains what its twin frees, but not the space that the twin needs for itself.
+                let share = assignment.share_bytes(set);
+                let all = space.map_or(share, |it| share.min((it.capacity + freed) * data));
+                let kept = space
+                    .map_or(0, |it| it.reserve * data)
+                    .max(all / 100 * (100 - FILL_PERCENT_MAX));
+                capacity += all.saturating_sub(kept);
                 unreserved =
                     space.map(|it| it.unreserved * data).into_iter().chain(unreserved).min();
             }
         }
         // Before a reshape starts, its new sets have no share, and their drives report too little.
         let total = match assignment.decommission() {
-            Some(_) => (capacity / 100 * FILL_PERCENT_MAX).saturating_sub(used),
+            Some(_) => u64::saturating_sub(capacity, used),
             None => u64::MAX,
         };
         let (cache, leaving) = (&self.state.spaces, unreserved.unwrap_or(u64::MAX));

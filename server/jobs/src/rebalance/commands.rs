@@ -64,11 +64,21 @@ pub enum PoolError {
         "the drives are more than {percent} % full, and their file systems have no room to begin the move; enlarge them, free some space, or add a pool instead"
     )]
     NoRoomToReshape { percent: u64 },
-    #[error("the data has outgrown the former layout: an erasure set would receive {} MiB, but can take only {} MiB; let the reshape finish", needed.div_ceil(1 << 20), available >> 20)]
+    #[error("the data has outgrown the former layout: an erasure set would receive {} MiB, but can take only {} MiB; let the reshape finish. Data that has just moved may count twice for two minutes", needed.div_ceil(1 << 20), available >> 20)]
     NoSpaceToReturn { needed: u64, available: u64 },
+    #[error(
+        "the drives would have no room for two copies of {object}, which cannot return in pieces; let the reshape finish"
+    )]
+    NoRoomToReturn { object: String },
+    #[error(
+        "the drives would have no room for two copies of {object}, which cannot move in pieces; add more drives, add them as a pool instead, or upload it in smaller parts"
+    )]
+    NoRoomForObject { object: String },
     #[error("the data has outgrown the new layout: an erasure set would receive {} MiB, but can take only {} MiB; cancel the reshape, and plan one with more drives", needed.div_ceil(1 << 20), available >> 20)]
     NoSpaceToStart { needed: u64, available: u64 },
-    #[error("every version of the object can be read, so none was marked as lost")]
+    #[error(
+        "nothing was marked: each version of the object can be read, or is already marked as lost"
+    )]
     Readable,
     #[error(
         "a drive of erasure {} is offline or healing, and may have the missing data; bring it back or replace it first",

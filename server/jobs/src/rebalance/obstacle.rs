@@ -11,6 +11,10 @@ pub enum Obstacle {
         set_name::of(*.0)
     )]
     Purge(SetIndex),
+    #[error(
+        "the move is waiting for the space of moved data, which is free about two minutes after its last download"
+    )]
+    Release,
     /// What a set without keys still holds.
     #[error("the decommission is waiting for {0}")]
     Remaining(&'static str),
@@ -23,8 +27,8 @@ pub enum Obstacle {
     )]
     Unreadable { bucket: String, key: String },
     #[error(
-        "erasure {} has no room for {bucket}/{key}, which needs {} MiB at once; cancel the move, \
-         enlarge the drives, or free space",
+        "erasure {} has no room for {bucket}/{key}, which needs {} MiB at once; enlarge the drives, \
+         free space, or cancel the move unless it is already returning",
         set_name::of(*set), bytes.div_ceil(1 << 20)
     )]
     Size { set: SetIndex, bucket: String, key: String, bytes: u64 },
@@ -47,6 +51,12 @@ pub enum Obstacle {
     OlderSet(SetIndex),
     #[error("{0}")]
     Interrupted(String),
+}
+
+impl Obstacle {
+    pub fn is_lack_of_space(&self) -> bool {
+        matches!(self, Self::Size { .. } | Self::Space(_))
+    }
 }
 
 /// For a POSIX shell.

@@ -25,7 +25,7 @@ use super::arrivals::KEPT_AFTER_RESTORE;
 use super::obstacle::Obstacle;
 use super::open_uploads::MovedParts;
 use super::pass::Pass;
-use super::payloads::{KEPT_AFTER_LOSS, ReferencedPayloads};
+use super::release::{KEPT_AFTER_LOSS, ReferencedPayloads};
 use super::rewrite::copies_any;
 use super::versions::WaitingVersions;
 use crate::Jobs;
@@ -240,7 +240,11 @@ impl Rebalancer {
         }
         // An earlier pass may have made a copy that not every drive has yet.
         let head = self.store.registers().read_key(home, &object).await?;
-        let is_safe = head.live().is_none() || Box::pin(self.is_safe_on(home, &object)).await?;
+        let is_safe = head.live().is_none()
+            || Box::pin(self.is_safe_on(home, &object)).await?
+            || *returns
+                && home == set
+                && Box::pin(self.is_recorded_everywhere(home, &object)).await?;
         Ok(if is_safe { unneeded } else { Vec::new() })
     }
 

@@ -15,7 +15,6 @@ use basalt_store::placement::KeyLocation;
 use basalt_store::register::head::KeyRead;
 use basalt_store::register::part_groups::adopt_group;
 use basalt_store::register::write::Write;
-use basalt_store::repair::settle::SettleOutcome;
 use basalt_store::staging::stage;
 use bytes::Bytes;
 
@@ -113,11 +112,20 @@ impl Rebalancer {
                 _ => upload.part(at as u32),
             };
             let record_key = overflow::key(&owner, layout.payload);
-            match registers.keep_overflow((home, &owner), layout).await {
-                Ok(()) | Err(Error::PreconditionFailed) => {}
+            match registers.adopt_as_overflow((home, &owner), layout).await {
+                // A record whose payload is unreadable is decided, but not acknowledged.
+                Ok(()) | Err(Error::Unknown { .. } | Error::Busy) => {}
                 Err(error) => return Err(error),
             }
-            if self.store.repair().settle_key(set, &record_key).await? != SettleOutcome::Fully {
+            let is_live = self
+                .store
+                .for_records()
+                .registers()
+                .read_key(set, &record_key)
+                .await?
+                .live()
+                .is_some();
+            if !is_live || !self.is_recorded_everywhere(set, &record_key).await? {
                 return Ok(false);
             }
         }

@@ -56,9 +56,11 @@ impl Pass {
 
 impl Rebalancer {
     /// Logs that `key` is skipped, and notes the obstacle.
-    pub(super) async fn note_failure(&self, pass: &Pass, key: &Key, error: &Error) {
+    pub(super) async fn note_failure(&self, pass: &Pass, key: &Key, error: &Error) -> Obstacle {
         self.store.registers().report_skipped_key(JOB, key, error).await;
-        pass.note(self.obstacle_of(key, error).await);
+        let obstacle = self.obstacle_of(key, error).await;
+        pass.note(obstacle.clone());
+        obstacle
     }
 
     pub(super) async fn obstacle_of(&self, key: &Key, error: &Error) -> Obstacle {

@@ -60,6 +60,9 @@ pub struct ReshapeSide {
     pub sets: Range<u16>,
     /// The capacity of its smallest drive once that has its directory to itself.
     pub drive_bytes: u64,
+    /// What the original of the largest payload takes of a shared drive while it is copied to this pool.
+    #[serde(default)]
+    pub original_bytes: u64,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -268,19 +271,30 @@ impl Rebalancer {
     /// Ends a plan whose pool is not formed. Otherwise has the data moved back.
     pub fn cancel_reshape(&self) -> Outcome<'_, Reshape> {
         Box::pin(async move {
-            let now = self.store.registers().current_assignment().await?;
-            if let Some(plan) = self.reshape().await?
+            let (now, mut original_bytes) =
+                (self.store.registers().current_assignment().await?, None);
+            if let Some(mut plan) = self.reshape().await?
                 && plan.phase == ReshapePhase::Started
                 && !self.store.sets().has_pending()
             {
                 if now.is_closed(SetIndex(plan.old.sets.start)) {
                     return Err(PoolError::TooLate);
                 }
-                let plan = Reshape { phase: ReshapePhase::Reverting, ..plan };
-                self.reshaping(&plan, &now, &self.spaces_after(&plan).await?)?;
+                plan.phase = ReshapePhase::Reverting;
+                let mut refusal =
+                    self.reshaping(&plan, &now, &self.spaces_after(&plan).await?).err();
+                if refusal.is_none() && now.sets() >= plan.new.sets.end.into() {
+                    let largest = Box::pin(self.largest_payload(plan.new.sets.clone())).await?;
+                    plan.old.original_bytes = *original_bytes.insert(largest.shard_bytes);
+                    let checked = self.reshaping(&plan, &now, &self.spaces_after(&plan).await?);
+                    refusal =
+                        checked.err().map(|_| PoolError::NoRoomToReturn { object: largest.object });
+                }
+                refusal.map_or(Ok(()), Err)?;
             }
             self.change_reshape(&|plan| {
-                let plan = plan.ok_or(PoolError::NotReshaping)?.clone();
+                let mut plan = plan.ok_or(PoolError::NotReshaping)?.clone();
+                plan.old.original_bytes = original_bytes.unwrap_or(plan.old.original_bytes);
                 let phase = match plan.phase {
                     ReshapePhase::Planned | ReshapePhase::Cancelled => ReshapePhase::Cancelled,
                     ReshapePhase::Started | ReshapePhase::Reverting => ReshapePhase::Reverting,
@@ -367,7 +381,11 @@ impl Rebalancer {
                 let position = drive.map.drives.iter().position(|it| it.drive == drive.drive);
                 let is_shared =
                     position.is_none_or(|at| shared.iter().any(|it| at == usize::from(it.0)));
-                if is_shared { to.drive_bytes } else { drive.capacity_bytes }
+                if is_shared {
+                    to.drive_bytes.saturating_sub(to.original_bytes)
+                } else {
+                    drive.capacity_bytes
+                }
             });
             let parity = self.store.sets().parity(set, StorageClass::Standard);
             let data = self.store.sets().drive_count(set) as u64 - u64::from(parity);

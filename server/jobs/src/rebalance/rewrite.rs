@@ -36,8 +36,9 @@ use basalt_store::version::archived_in;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 
 use super::Rebalancer;
-use super::payloads::{ForwardedKey, ReferencedPayloads};
+use super::payloads::ForwardedKey;
 use super::recode::Recode;
+use super::release::ReferencedPayloads;
 
 /// Parts that are written again at the same time.
 const PARTS_IN_FLIGHT: usize = 4;

@@ -146,6 +146,14 @@ impl Room {
         self.limits(rebalancer, set, MEASUREMENT_LIFETIME).await.alone > 0
     }
 
+    /// Whether a payload of `bytes` may exceed what clients leave free on a reshaped `set`.
+    pub(super) fn is_large(&self, rebalancer: &Rebalancer, set: SetIndex, bytes: u64) -> bool {
+        let data = data_drives(rebalancer, set);
+        self.reshaped
+            .as_ref()
+            .is_some_and(|it| bytes / data > reserve_bytes(it.drive_bytes, data) / 2)
+    }
+
     /// Whether `bytes` may be copied to `set` now, beside other copies.
     pub(super) async fn is_ample(
         &self,

@@ -41,7 +41,7 @@ async fn leave_room(store: &Store, bytes: u64) {
         rebalancer.cancel_reshape().await.unwrap();
     }
     let free = rebalancer.statuses(NEW).await.iter().map(|it| it.free_bytes).min().unwrap();
-    let side = |sets| ReshapeSide { sets, drive_bytes: 128 * (free - bytes) };
+    let side = |sets| ReshapeSide { sets, drive_bytes: 128 * (free - bytes), original_bytes: 0 };
     let pool = PoolDrives { argument: String::new(), set_drives: 0, drives: Vec::new() };
     let change = LayoutChange { before: Vec::new(), pool: 0, new: pool, words: Vec::new() };
     let (phase, deployment, old, new) =

@@ -7,7 +7,8 @@
 use std::collections::BTreeSet;
 
 use basalt_engine::record::{Fields, Kind, Layout, PayloadForm, Record};
-use basalt_engine::request::SmallShard;
+use basalt_engine::request::{Reply, Request, SmallShard};
+use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{Key, PayloadId, SetIndex, VersionId};
 use basalt_net::wire::message::VERSION_COPY_RUN;
 use basalt_store::api::Condition;
@@ -17,6 +18,7 @@ use basalt_store::register::head::KeyRead;
 use basalt_store::register::range::Range;
 use basalt_store::register::write::Write;
 use basalt_store::repair::settle::SettleOutcome;
+use basalt_store::sets::query::STEP_DEADLINE;
 use basalt_store::version::{VersionSelector, archived_in, archives_of};
 
 use super::Rebalancer;
@@ -30,7 +32,8 @@ use super::room::Grant;
 pub(super) struct WaitingVersions {
     pub versions: BTreeSet<VersionId>,
     pub payloads: BTreeSet<PayloadId>,
-    pub has_failed: bool,
+    pub is_unreadable: bool,
+    pub has_failed_otherwise: bool,
     pub lacks_room: bool,
     /// These, and the versions with payloads that have overflowed.
     pub scattered: BTreeSet<VersionId>,
@@ -165,8 +168,10 @@ impl Rebalancer {
             Ok(false) => return Ok(false),
             // A version that keeps failing must not hold the room that the copies of the others take.
             Err(error) => {
-                self.note_failure(pass, key, &error).await;
-                waiting.has_failed = true;
+                match self.note_failure(pass, key, &error).await {
+                    Obstacle::Unreadable { .. } => waiting.is_unreadable = true,
+                    _ => waiting.has_failed_otherwise = true,
+                }
                 false
             }
         };
@@ -191,7 +196,9 @@ impl Rebalancer {
         (home, key): (SetIndex, &Key),
         payloads: Vec<Layout>,
     ) -> Result<bool> {
-        let mut incomplete = (!self.is_safe_on(home, key).await?).then_some(home);
+        let is_safe = self.is_safe_on(home, key).await?
+            || Box::pin(self.lacks_only_original_shards(home, key, &payloads)).await?;
+        let mut incomplete = (!is_safe).then_some(home);
         for layout in payloads.iter().filter(|layout| layout.set != home.0) {
             // A payload without an overflow record is an original, which a forwarding record retains.
             let (set, record) = (SetIndex(layout.set), overflow::key(key, layout.payload));
@@ -209,6 +216,46 @@ impl Rebalancer {
             self.note_failure(pass, key, &Error::Unreadable { set, short_by: 1 }).await;
         }
         Ok(false)
+    }
+
+    /// Whether every drive of `home` has the record and all copies, so that only payloads which never left
+    /// lack shards. Those have an overflow record there, and no source has anything to repair them with.
+    async fn lacks_only_original_shards(
+        &self,
+        home: SetIndex,
+        key: &Key,
+        payloads: &[Layout],
+    ) -> Result<bool> {
+        let sets = self.store.sets();
+        if !self.store.registers().assignment_cache().known().has_moved_back()
+            || !self.is_recorded_everywhere(home, key).await?
+        {
+            return Ok(false);
+        }
+        let here = Vec::from_iter(payloads.iter().filter(|layout| layout.set == home.0));
+        let holds = || Request::Holds { payloads: here.iter().map(|it| it.payload).collect() };
+        let mut holders = vec![DriveSet::EMPTY; here.len()];
+        for (drive, reply) in sets.poll(home, sets.occupied(home), STEP_DEADLINE, holds).await {
+            let Reply::Holds(holds) = reply else { continue };
+            holders
+                .iter_mut()
+                .zip(holds)
+                .filter(|(_, has)| *has)
+                .for_each(|(it, _)| *it |= DriveSet::one(drive));
+        }
+        let registers = self.store.for_records().registers();
+        for (layout, holders) in here.into_iter().zip(holders) {
+            if !layout.drives().is_subset(holders)
+                && registers
+                    .read_key(home, &overflow::key(key, layout.payload))
+                    .await?
+                    .live()
+                    .is_none()
+            {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Those of the `due` parts that are to be copied now, the set that takes them, and the room for them.
@@ -229,6 +276,13 @@ impl Rebalancer {
             return Ok(Some((only, home, None)));
         };
         let most = due.iter().map(|layout| layout.bytes).sum::<u64>().min(STEP_BYTES_MAX);
+        // A large payload may not find room to come back, so it stays where it is.
+        if only.is_empty()
+            && self.returns_to(pass.source, home)
+            && pass.room.is_large(self, home, least)
+        {
+            return Ok(None);
+        }
         for to in [home].into_iter().chain(self.overflow_targets(pass.source, home)) {
             if let Some(grant) = pass.room.take(self, to, (least, most)).await {
                 only.extend(first_that_fit(due, grant.bytes));
