@@ -61,6 +61,7 @@ struct Run {
     /// The objects that were acknowledged, with their sizes.
     objects: RefCell<Vec<(String, usize)>>,
     has_ended: Cell<bool>,
+    awaits_cancellation: Cell<bool>,
 }
 
 pub fn run(seed: u64) -> Ran {
@@ -78,7 +79,7 @@ pub fn run(seed: u64) -> Ran {
         fill_percent: 75 + prng.below(11),
         has_damage: prng.coin(),
         cancels_after: (kind != Kind::Rebalance && prng.below(3) == 0 || seed % 8 == 1)
-            .then(|| prng.duration(Duration::ZERO..20 * SECOND)),
+            .then(|| prng.duration(Duration::ZERO..8 * SECOND)),
         power_cuts: prng.below(2) * prng.below(6),
     };
     let growth = Growth { sets: old_sets + prng.index(4) / 3, after: Duration::ZERO };
@@ -106,7 +107,13 @@ pub fn run(seed: u64) -> Ran {
             ..machine.clone()
         };
         let cluster = ScriptedCluster { world: world.clone(), machine, shared: Rc::clone(shared) };
-        let run = Run { cluster, case, objects: RefCell::default(), has_ended: Cell::new(false) };
+        let run = Run {
+            cluster,
+            case,
+            objects: RefCell::default(),
+            has_ended: Cell::new(false),
+            awaits_cancellation: Cell::new(case.cancels_after.is_some()),
+        };
         run.cluster.pass(LINKS_STAND).await;
         run.fill(prng.coin()).await;
         run.begin().await;
@@ -245,7 +252,8 @@ impl Run {
                 }
                 failed => assert!(self.case.power_cuts > 0, "{key}: {:?}", failed.map(Result::err)),
             }
-            let is_hasty = refusals < 200 && number < 600;
+            // The clients fill the drives after a cancellation, which would else be refused.
+            let is_hasty = refusals < 200 && number < 600 && !self.awaits_cancellation.get();
             self.cluster.pass(if is_hasty { SECOND / 20 } else { 5 * SECOND }).await;
         }
     }
@@ -323,6 +331,7 @@ impl Run {
             }
             if cancels_at.is_some_and(|at| at <= world.now()) && self.cancel().await {
                 cancels_at = None;
+                self.awaits_cancellation.set(false);
             }
         }
     }
@@ -340,6 +349,7 @@ impl Run {
     /// Restarts all nodes without the `removed` sets, and reads everything.
     async fn verify(self, removed: Range<u16>) -> Ran {
         let ScriptedCluster { world, machine, shared } = &self.cluster;
+        tracing::info!(?removed, "the move has ended");
         machine.places.iter().flatten().for_each(|place| place.end_sharing());
         let machine = Machine { is_reshaping: false, ..machine.clone() };
         decommission::restart_without(removed, world, shared, machine).await;
