@@ -4,6 +4,7 @@
 
 use std::fs;
 use std::io::Write;
+use std::os::unix::fs::FileExt;
 use std::process::Command;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -783,4 +784,34 @@ fn one_node_becomes_three_that_each_get_another_drive() {
     let (mut cluster, kept) = grow(2, &[(0..3, 2), (0..3, 3)]);
     cluster.start_nodes(&[1, 2], &[]);
     kept.check(&cluster.client(2));
+}
+
+#[test]
+fn a_corrupt_version_is_named_and_moves_as_lost_on_request() {
+    const NEEDLE: &[u8] = b"the bytes that rot";
+    let mut cluster = cluster(1);
+    let two = directories(&cluster, 1..=2);
+    restart_alone(&mut cluster, &two[..1]);
+    let kept = Kept::write(&cluster.client(0));
+    cluster.client(0).put("/other", b"");
+    cluster.client(0).put("/other/-key", &[NEEDLE, &[7; 1 << 20]].concat());
+    reshape(&cluster, "start", &two).unwrap();
+    cluster.stop_all();
+    let path = cluster.path("n0/d1/basalt.data");
+    let at = fs::read(&path).unwrap().windows(NEEDLE.len()).position(|it| it == NEEDLE).unwrap();
+    fs::File::options().write(true).open(path).unwrap().write_all_at(b"T", at as u64).unwrap();
+    restart_alone(&mut cluster, &two);
+
+    let remedy = "basalt admin rebalance mark-lost ALIAS other -- '-key'";
+    cluster
+        .wait_until("the obstacle", || reshape(&cluster, "status", &[]).unwrap().contains(remedy));
+    let mark = |bucket, key| {
+        admin(&cluster, 0, &["rebalance", "mark-lost", "lake", bucket, "--", key], &[])
+    };
+    assert_says(&mark("kept", "1").unwrap_err(), &["othing was marked"]);
+    assert_says(&mark("other", "-key").unwrap(), &["Marked 1 version"]);
+    await_phase(&cluster, "complete");
+    kept.check(&cluster.client(0));
+    assert_eq!(cluster.client(0).exchange("GET", "/other/-key", &[], b"").status, 503);
+    assert_eq!(text_of(&cluster.client(0).get("/other?list-type=2"), "Key"), ["-key"]);
 }

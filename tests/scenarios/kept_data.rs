@@ -230,7 +230,6 @@ fn the_source_keeps_the_data_of_keys_that_a_restored_set_has_lost() {
         read_all(cluster).await;
         let moved = moved_keys(cluster, BUCKET).len();
         assert_eq!((pass, raised), ((0, moved), 1));
-        assert_eq!(move_data(cluster).await, (0, 0), "the first pass copies the data");
         assert_eq!((move_data(cluster).await, warnings(cluster)), ((moved, 0), 0));
         read_all(cluster).await;
     });

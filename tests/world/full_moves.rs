@@ -61,6 +61,7 @@ struct Run {
     /// The objects that were acknowledged, with their sizes.
     objects: RefCell<Vec<(String, usize)>>,
     has_ended: Cell<bool>,
+    is_reverting: Cell<bool>,
     awaits_cancellation: Cell<bool>,
 }
 
@@ -76,7 +77,11 @@ pub fn run(seed: u64) -> Ran {
         old_sets: old_sets as u16,
         large_parts,
         part_bytes: (drives - usize::from(parity)) * (60 << 20) / large_parts as usize,
-        fill_percent: 75 + prng.below(11),
+        fill_percent: match (kind, large_parts) {
+            // A reshape starts only with room for two copies of the part.
+            (Kind::Reshape, 1) => 36 + prng.below(20),
+            _ => 75 + prng.below(11),
+        },
         has_damage: prng.coin(),
         cancels_after: (kind != Kind::Rebalance && prng.below(3) == 0 || seed % 8 == 1)
             .then(|| prng.duration(Duration::ZERO..8 * SECOND)),
@@ -112,6 +117,7 @@ pub fn run(seed: u64) -> Ran {
             case,
             objects: RefCell::default(),
             has_ended: Cell::new(false),
+            is_reverting: Cell::new(false),
             awaits_cancellation: Cell::new(case.cancels_after.is_some()),
         };
         run.cluster.pass(LINKS_STAND).await;
@@ -238,10 +244,14 @@ impl Run {
     }
 
     async fn write(&self, writer: usize) {
-        // More data would rightly prevent the cancellation that a large object of one part may need.
-        let count = if self.case.large_parts == 1 { 8 } else { usize::MAX };
         let mut refusals = 0;
-        for number in (0..count).take_while(|_| !self.has_ended.get()) {
+        for number in (0..).take_while(|_| !self.has_ended.get()) {
+            // More data would rightly prevent the cancellation that a large object of one part may need.
+            let must_wait =
+                || self.case.large_parts == 1 && number >= 8 && !self.is_reverting.get();
+            while must_wait() && !self.has_ended.get() {
+                self.cluster.pass(SECOND).await;
+            }
             let (key, bytes) =
                 (format!("new/{writer}/{number}"), [900 * KIB, 300 * KIB, 2_000][number % 3]);
             let name = key.clone();
@@ -308,6 +318,7 @@ impl Run {
                 self.has_ended.set(true);
                 return removed;
             }
+            self.is_reverting.set(status.is_reverting);
             tracing::debug!(?status, "the operator looks");
             assert!(world.now().since(began) < BOUND, "the move does not end: {status:?}");
             if !status.is_stalled || !status.obstacles.is_empty() {
@@ -326,7 +337,10 @@ impl Run {
                 };
                 self.ask(mark).await;
             }
-            if self.case.large_parts == 1 && status.is_stalled && advises("cancel the move") {
+            if self.case.large_parts == 1
+                && (status.is_stalled && advises("cancel the move")
+                    || advises("cancel the reshape"))
+            {
                 cancels_at.get_or_insert(Moment::default());
             }
             if cancels_at.is_some_and(|at| at <= world.now()) && self.cancel().await {
@@ -390,6 +404,11 @@ impl Status {
         for set in store.sets().indexes().filter(|set| !assignment.is_closed(*set)) {
             totals.push(RebalanceTotals::read(&store, set, &assignment).await?);
         }
+        let refusal = match &plan {
+            Some(plan) => store.rebalancer().advance_reshape(plan.id).await.err(),
+            None => None,
+        };
+        let refusal = refusal.filter(|it| !matches!(it, PoolError::Store(_)));
         let is_reverting = plan.as_ref().is_some_and(|plan| plan.phase == ReshapePhase::Reverting);
         let has_ended = assignment.sets() == usize::from(store.sets().count())
             && !assignment.has_moves_left()
@@ -412,7 +431,11 @@ impl Status {
             is_reverting,
             removed: has_ended.then(|| closed.map_or(0..0, |it| it.sets.clone())),
             is_stalled: totals.iter().all(|set| set.is_stalled(store.runtime().wall().0)),
-            obstacles: totals.into_iter().filter_map(|set| set.obstacle).collect(),
+            obstacles: totals
+                .into_iter()
+                .filter_map(|set| set.obstacle)
+                .chain(refusal.map(|it| it.to_string()))
+                .collect(),
         })
     }
 }

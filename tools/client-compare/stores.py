@@ -45,7 +45,7 @@ class PlainClient(Client):
 
 @dataclass(frozen=True)
 class Kind:
-    start: Callable[["Store"], None]
+    start: Callable[[Store], None]
     has_tags: bool = True
     has_locks: bool = True
     has_encryption: bool = True

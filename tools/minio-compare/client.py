@@ -34,7 +34,7 @@ class Response:
             element.tag = element.tag.rpartition("}")[2]
         return root
 
-    def ok(self) -> "Response":
+    def ok(self) -> Response:
         if self.status >= 300:
             raise RuntimeError(f"status {self.status}: {self.body[:500]!r}")
         return self

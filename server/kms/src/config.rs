@@ -210,7 +210,7 @@ fn vault_config(
     trust: &TrustRoots,
 ) -> Result<VaultConfig> {
     let namespace = environment.get("KMS_VAULT_NAMESPACE").map(|variable| {
-        HeaderValue::from_str(variable.value.trim()).map_err(|_| {
+        HeaderValue::from_bytes(variable.value.trim().as_bytes()).map_err(|_| {
             invalid(&variable, "it has control characters", "name a namespace, such as team/a")
         })
     });

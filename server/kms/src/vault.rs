@@ -40,7 +40,8 @@ impl Vault {
                     self.config.login.variables()
                 ))
             };
-            let mut value = HeaderValue::from_str(token.reveal()).map_err(malformed)?;
+            let mut value =
+                HeaderValue::from_bytes(token.reveal().as_bytes()).map_err(malformed)?;
             value.set_sensitive(true);
             request.headers.insert("x-vault-token", value);
         }

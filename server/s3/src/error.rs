@@ -66,7 +66,7 @@ impl S3Error {
 
     /// It is because of this delete marker.
     fn of_marker(mut self, marker: VersionName) -> Self {
-        let version = HeaderValue::from_str(&marker.to_string()).expect("ASCII");
+        let version = HeaderValue::from_bytes(marker.to_string().as_bytes()).expect("ASCII");
         self.headers.push((DELETE_MARKER, HeaderValue::from_static("true")));
         self.headers.push((VERSION_ID, version));
         self
@@ -249,7 +249,8 @@ impl From<basalt_store::Error> for S3Error {
             E::IsMarker { marker, modified_ms } => {
                 let text = "The version is a delete marker: it can only be deleted.";
                 let mut failure = S3Error::new(Code::MethodNotAllowed, text).of_marker(*marker);
-                let modified = HeaderValue::from_str(&date::http(*modified_ms)).expect("ASCII");
+                let modified =
+                    HeaderValue::from_bytes(date::http(*modified_ms).as_bytes()).expect("ASCII");
                 failure.headers.push((LAST_MODIFIED, modified));
                 failure.headers.push((ALLOW, HeaderValue::from_static("DELETE")));
                 failure

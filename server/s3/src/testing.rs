@@ -188,7 +188,7 @@ impl TestRequest {
         let mut map = HeaderMap::new();
         for (name, value) in &self.headers {
             let name: HeaderName = name.parse().expect("a name");
-            map.append(name, value.parse().expect("a value"));
+            map.append(name, value.as_bytes().try_into().expect("a value"));
         }
         map
     }

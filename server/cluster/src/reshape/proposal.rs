@@ -161,7 +161,7 @@ impl Reshaper {
                 "not every object was checked; one that was uploaded in a single request of more than 5 GiB needs room for a second copy".to_owned(),
             );
         }
-        let (first, original_bytes) = (sets.count(), largest.shard_bytes);
+        let (first, original_bytes) = (sets.count(), largest.original_bytes(drive_bytes));
         let new =
             ReshapeSide { sets: first..first + after.sets as u16, drive_bytes, original_bytes };
         let check = async |drive_bytes: u64| {

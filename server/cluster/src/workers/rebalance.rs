@@ -59,6 +59,7 @@ pub(super) async fn run(runner: Runner, store: Store, set: SetIndex, ownership: 
         data_obstacle: None,
         overflow_obstacle: Rc::clone(&overflow_obstacle),
         was_held_up: false,
+        has_resumed: false,
         released: RecentReleases::default(),
         moved: Rc::clone(&moved),
     };
@@ -110,6 +111,8 @@ pub(super) struct SetRebalancer {
     overflow_obstacle: Rc<RefCell<Option<Obstacle>>>,
     /// Whether the last step had an obstacle of its own, so that this one probably repeats its scan.
     was_held_up: bool,
+    /// Whether the totals are the stored ones, which may lack what had moved just before a crash.
+    has_resumed: bool,
     released: RecentReleases,
     /// `None` while another node works.
     moved: Rc<RefCell<Option<RebalanceTotals>>>,
@@ -137,12 +140,10 @@ impl Worker for SetRebalancer {
         let failure = activity.as_ref().err().map(|error| Obstacle::Interrupted(error.to_string()));
         let obstacle = self.obstacle.take().or(failure.filter(|_| self.is_interrupted));
         self.was_held_up = obstacle.is_some();
-        let is_releasing = self.released.bytes(self.store.runtime().now()) > 0;
-        let obstacle = match obstacle.max(self.data_obstacle.clone()) {
-            Some(it) if it.is_lack_of_space() && is_releasing => Some(Obstacle::Release),
-            obstacle => obstacle,
-        };
-        let obstacle = obstacle.map(|it| it.to_string());
+        // Only in a reshape does the source free space on the destination's drives.
+        let is_releasing = self.released.bytes(self.store.runtime().now()) > 0
+            && self.store.stager().expects_reshape();
+        let obstacle = obstacle.max(self.data_obstacle.clone()).map(|it| it.describe(is_releasing));
         self.note(|moved| RebalanceTotals { obstacle, ..moved });
         if let (Err(error), false) =
             (&activity, std::mem::replace(&mut self.is_interrupted, activity.is_err()))
@@ -215,6 +216,7 @@ impl SetRebalancer {
         if counted != Some(latest_decommission(&assignment)) {
             let totals = RebalanceTotals::read(&self.store, set, &assignment).await;
             self.moved.replace(totals.ok());
+            self.has_resumed = true;
         }
         if self.at_rest == Some(assignment.number) {
             self.rest(assignment.number);
@@ -454,13 +456,18 @@ impl SetRebalancer {
 
     async fn rebalance_payloads(&mut self, reporter: &Reporter) -> Result<PayloadMoveProgress> {
         let set = self.set;
-        let (before, mut counted) =
+        let (mut before, mut counted) =
             (Option::clone(&self.moved.borrow()).unwrap_or_default(), (0, 0));
         let mut report = Report::begin(self.store.runtime(), before.keys);
         let now = || self.store.runtime().now();
         let rebalancer = self.store.rebalancer();
         let held = rebalancer.held_bytes(set).await;
         let held = held.map(|held| self.released.still_to_move(held, before.left_bytes, now()));
+        if let Some((left, held)) = before.left_bytes.zip(held)
+            && self.has_resumed
+        {
+            before.bytes += left.saturating_sub(held);
+        }
         let followed = rebalancer.rebalance_payloads(set, |followed| {
             reporter.set_pass_position(followed.seals, report.all);
             let last = std::mem::replace(&mut counted, (followed.ended, followed.bytes));
@@ -493,6 +500,7 @@ impl SetRebalancer {
             failed_bytes: followed.failed_bytes,
             ..moved
         });
+        self.has_resumed = false;
         self.released.add(followed.bytes, self.store.runtime().now());
         self.data_obstacle.clone_from(&followed.obstacle);
         reporter.finish_pass();

@@ -50,23 +50,17 @@ impl Registers {
         })
     }
 
-    /// Decides an overflow record for a payload that a forwarding record retains, unless it has one.
+    /// Decides an overflow record for a payload that a forwarding record retains. It follows `before`, so
+    /// a deletion that was prepared for an earlier record fails.
     pub async fn adopt_as_overflow(
         &self,
         (home, owner): (SetIndex, &Key),
         layout: Layout,
+        before: &KeyRead,
     ) -> Result<()> {
-        let (this, set) = (self.for_records(), SetIndex(layout.set));
-        let key = overflow::key(owner, layout.payload);
-        let before = this.read_key(set, &key).await?;
-        if before.live().is_some() {
-            return Ok(());
-        }
-        this.write_key(
-            set,
-            Write::repeated(key, this.overflow_record((home, owner), layout), &before),
-        )
-        .await
+        let (set, key) = (SetIndex(layout.set), overflow::key(owner, layout.payload));
+        let write = Write::repeated(key, self.overflow_record((home, owner), layout), before);
+        self.for_records().write_key(set, write).await
     }
 
     fn overflow_record(&self, (home, owner): (SetIndex, &Key), layout: Layout) -> Record {
@@ -118,38 +112,48 @@ impl Registers {
         })
     }
 
-    /// Closes an overflow record. Once the owner's set also has a new map, no further write can
-    /// begin to list the payload.
+    /// Closes an overflow record, and returns the operation of the closed one. Once the owner's set also has
+    /// a new map, no further write can begin to list the payload.
     pub fn close_overflow<'a>(
         &'a self,
         set: SetIndex,
         listed: &'a Overflow,
-    ) -> LocalBoxFuture<'a, Result<()>> {
+    ) -> LocalBoxFuture<'a, Result<OperationId>> {
         Box::pin(async move {
             let (this, key) = (self.for_records(), listed.key.clone());
             let before = this.read_key(set, &key).await?;
             let found = before.live().and_then(|live| Overflow::decode(key.clone(), live.clone()));
-            let Some(open) = found.filter(|found| found.is_open) else { return Ok(()) };
+            let Some(open) = found.filter(|found| found.is_open) else {
+                return Ok(before.live().unwrap_or(&listed.record).operation());
+            };
             let closed = Record::encode(&Fields {
                 operation: OperationId(self.runtime().random_u128()),
                 metadata: overflow::metadata(&open.owner, open.home, false),
                 ..open.record.fields()
             });
-            this.write_key(set, Write::restated(key, &open.record, closed, &before, None)).await
+            let operation = closed.operation();
+            this.write_key(set, Write::restated(key, &open.record, closed, &before, None)).await?;
+            Ok(operation)
         })
     }
 
-    /// Deletes an overflow record. That frees its payload, unless another record on `set` lists it.
+    /// Deletes an overflow record if it is still that of `operation`. That frees its payload, unless another
+    /// record on `set` lists it.
     pub fn delete_overflow<'a>(
         &'a self,
         set: SetIndex,
-        listed: &'a Overflow,
+        (listed, operation): (&'a Overflow, OperationId),
     ) -> LocalBoxFuture<'a, Result<()>> {
         Box::pin(async move {
             let (this, key) = (self.for_records(), listed.key.clone());
             let before = this.read_key(set, &key).await?;
-            let write = Write::tombstone(key, this.tombstone(), Condition::None, &before);
-            this.write_key(set, write).await
+            let write =
+                Write::tombstone(key, this.tombstone(), Condition::Record(operation), &before);
+            match this.write_key(set, write).await {
+                // Another node has deleted it.
+                Err(Error::NoSuchKey) => Ok(()),
+                deleted => deleted,
+            }
         })
     }
 }

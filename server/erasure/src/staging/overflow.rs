@@ -8,7 +8,7 @@ use futures_util::future::{LocalBoxFuture, join_all};
 
 use super::Stager;
 use crate::api::StorageClass;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::format::overflow;
 use crate::payload::layout::{self, Content};
 use crate::placement::KeyLocation;
@@ -62,10 +62,15 @@ impl Stager {
         mut layout: Layout,
     ) -> LocalBoxFuture<'a, Result<Layout>> {
         Box::pin(async move {
-            let space = self.space(SetIndex(layout.set)).await;
+            let set = SetIndex(layout.set);
+            let space = self.space(set).await;
             let is_short = space.is_some_and(|space| space.above(1) < layout.shard_bytes());
-            if is_short && !layout.is_co_staged() {
+            // The reserve would not cover its copy, so it must not have to move.
+            let is_immovable = self.registers().assignment_cache().known().is_leaving(set)
+                && space.is_some_and(|space| space.reserve < layout.shard_bytes());
+            if (is_short || is_immovable) && !layout.is_co_staged() {
                 match self.layout_elsewhere(key, class, &layout).await {
+                    Ok(None) if is_immovable => return Err(Error::Full { set }),
                     Ok(elsewhere) => layout = elsewhere.unwrap_or(layout),
                     Err(error) => {
                         tracing::debug!(set = layout.set, %error, "no other set takes the payload");

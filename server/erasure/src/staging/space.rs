@@ -48,7 +48,7 @@ pub(super) struct Space {
     margin: u64,
     /// What clients may take during a decommission. A few exhausted drives do not count.
     unreserved: u64,
-    reserve: u64,
+    pub reserve: u64,
     /// Of the smallest drive that is not exhausted.
     capacity: u64,
     used: u64,
@@ -106,7 +106,7 @@ struct Headroom {
     plan: u32,
     /// Before the data no longer fits into the sets that stay.
     total: u64,
-    /// To the sets that leave. They may share their drives with the others, and their data has to go there.
+    /// To the sets that leave in a reshape, because they share their drives with the others.
     leaving: u64,
 }
 
@@ -150,6 +150,10 @@ impl Stager {
     /// Reserves space before the decommission of a reshape's `old` sets has begun.
     pub fn expect_reshape(&self, old: Range<u16>) {
         self.state.spaces.reshaped.replace(Some(old));
+    }
+
+    pub fn expects_reshape(&self) -> bool {
+        self.state.spaces.reshaped.borrow().is_some()
     }
 
     /// The sets that are being decommissioned, or are about to be.
@@ -211,7 +215,9 @@ impl Stager {
             if !leaving.contains(&set.0) {
                 // A shared drive gains what its twin frees, but not the space that the twin needs for itself.
                 let share = assignment.share_bytes(set);
-                let all = space.map_or(share, |it| share.min((it.capacity + freed) * data));
+                let all = space.map_or(share, |it| {
+                    share.clamp(it.capacity * data, (it.capacity + freed) * data)
+                });
                 let kept = space
                     .map_or(0, |it| it.reserve * data)
                     .max(all / 100 * (100 - FILL_PERCENT_MAX));
@@ -225,7 +231,8 @@ impl Stager {
             Some(_) => u64::saturating_sub(capacity, used),
             None => u64::MAX,
         };
-        let (cache, leaving) = (&self.state.spaces, unreserved.unwrap_or(u64::MAX));
+        let cache = &self.state.spaces;
+        let leaving = unreserved.filter(|_| self.expects_reshape()).unwrap_or(u64::MAX);
         cache.headroom.set(Some(Headroom { plan: assignment.plan(), total, leaving }));
         let lifetime = lifetime(total.min(leaving) / sets.len() as u64).min(RECHECK);
         cache.headroom_expires.set(self.runtime().now().plus(lifetime));

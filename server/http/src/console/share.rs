@@ -88,7 +88,7 @@ fn unwrap(wrapped: &str) -> Option<(HeaderValue, Uri, String)> {
         return None;
     }
     let name = String::from_utf8_lossy(&key?).rsplit('/').next()?.to_owned();
-    let host = HeaderValue::from_str(url.authority()?.as_str()).ok()?;
+    let host = HeaderValue::from_bytes(url.authority()?.as_str().as_bytes()).ok()?;
     Some((host, url.path_and_query()?.clone().into(), name))
 }
 

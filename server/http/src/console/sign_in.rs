@@ -240,7 +240,9 @@ impl ConsoleRequest {
             self.server.endpoint().origin_asked(&self.head.headers).starts_with("https:");
         let mut reply = reply::json(&json!({}));
         for cookie in page.cookies(value, self.console.site.session_lifetime, is_secure) {
-            reply.headers_mut().append(SET_COOKIE, HeaderValue::try_from(cookie).expect("ASCII"));
+            reply
+                .headers_mut()
+                .append(SET_COOKIE, HeaderValue::try_from(cookie.into_bytes()).expect("ASCII"));
         }
         reply
     }

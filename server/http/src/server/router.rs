@@ -380,7 +380,8 @@ fn normalize_host(version: Version, uri: &Uri, headers: &mut HeaderMap) -> Resul
     }
     if let Some(authority) = uri.authority() {
         let host = authority.as_str().rsplit('@').next().unwrap_or_default();
-        headers.insert(HOST, HeaderValue::from_str(host).expect("an authority is ASCII"));
+        headers
+            .insert(HOST, HeaderValue::from_bytes(host.as_bytes()).expect("an authority is ASCII"));
     }
     Ok(())
 }

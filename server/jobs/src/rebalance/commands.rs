@@ -14,7 +14,8 @@ use basalt_store::set_name;
 use futures_util::future::LocalBoxFuture;
 
 use super::Rebalancer;
-use super::space::{FILL_PERCENT_MAX, share, shares, shortage};
+use super::largest::LargestPayload;
+use super::space::{FILL_PERCENT_MAX, Space, share, shares, shortage, takes_last};
 use crate::Jobs;
 
 /// How often a command is retried because a worker has changed the assignment.
@@ -74,6 +75,15 @@ pub enum PoolError {
         "the drives would have no room for two copies of {object}, which cannot move in pieces; add more drives, add them as a pool instead, or upload it in smaller parts"
     )]
     NoRoomForObject { object: String },
+    #[error(
+        "the drives have no room for two copies of {object}, which cannot move in pieces; cancel the reshape, and plan one with more drives"
+    )]
+    NoRoomToStart { object: String },
+    #[error(
+        "no erasure set of the other pools would have room for {object}, which needs {} MiB at once; add a pool, or upload it in smaller parts",
+        bytes.div_ceil(1 << 20)
+    )]
+    NoSetForObject { object: String, bytes: u64 },
     #[error("the data has outgrown the new layout: an erasure set would receive {} MiB, but can take only {} MiB; cancel the reshape, and plan one with more drives", needed.div_ceil(1 << 20), available >> 20)]
     NoSpaceToStart { needed: u64, available: u64 },
     #[error(
@@ -135,16 +145,35 @@ impl Rebalancer {
                 }
             };
             let now = self.store.registers().current_assignment().await?;
-            let is_new = decide(&now)?.is_some();
-            if is_new {
+            let next = decide(&now)?;
+            if let Some(next) = &next {
                 Box::pin(self.check_minio_uploads(sets.clone())).await?;
+                Box::pin(self.check_largest_payload(sets.clone(), next, &spaces)).await?;
             }
-            if is_new && self.store.minio().has_files().await? {
+            if next.is_some() && self.store.minio().has_files().await? {
                 let what = "decommissioning before the conversion from MinIO has finished";
                 self.store.registers().exclude_older_releases(what).await?;
             }
             self.command(&decide).await
         })
+    }
+
+    /// Checks that the largest payload of the leaving `sets` finds room, even if it moves last.
+    async fn check_largest_payload(
+        &self,
+        sets: Range<u16>,
+        next: &Assignment,
+        spaces: &[Space],
+    ) -> Result<(), PoolError> {
+        let used = spaces[sets.start.into()..sets.end.into()].iter().map(|set| set.used).max();
+        if takes_last(next, spaces, used.unwrap_or(0)) {
+            return Ok(());
+        }
+        let LargestPayload { object, bytes, .. } = self.largest_payload(sets).await?;
+        match takes_last(next, spaces, bytes) {
+            true => Ok(()),
+            false => Err(PoolError::NoSetForObject { object, bytes }),
+        }
     }
 
     /// MinIO stores neither the bucket nor the key of an upload, so only its client can find it.

@@ -1,5 +1,5 @@
-//! Finds the largest payload of a pool. It cannot be released in pieces, so the drives that two pools share
-//! need room for both of its copies.
+//! Finds the largest payload of a pool. It cannot be moved in pieces, so one set needs room for all of it,
+//! and the drives that two pools share need room for both of its copies.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -8,6 +8,7 @@ use basalt_engine::record::Layout;
 use basalt_engine::seam::Clock;
 use basalt_engine::units::{Key, Keyspace, SetIndex};
 use basalt_store::error::Result;
+use basalt_store::format::overflow::{self, Overflow};
 use basalt_store::register::range::Range as KeyRange;
 use basalt_store::register::skipped::SkippedItems;
 
@@ -16,15 +17,25 @@ use super::payloads::JOB;
 
 /// On drives with more keys than that, the reserve covers the largest part that S3 allows.
 const SEARCH_TIME: Duration = Duration::from_secs(10);
+/// The second drive in a directory takes at most this part of it for its journal and index, as a divisor.
+const OVERHEAD_DIVISOR: u64 = 16;
 
 #[derive(Clone, Default, Debug)]
 pub struct LargestPayload {
+    pub bytes: u64,
     /// On each of its drives.
-    pub shard_bytes: u64,
+    shard_bytes: u64,
     /// `BUCKET/KEY`.
     pub object: String,
     /// Whether the search has run out of time.
     pub is_partial: bool,
+}
+
+impl LargestPayload {
+    /// What its drive still takes of a shared directory of `drive_bytes` while the payload is copied.
+    pub fn original_bytes(&self, drive_bytes: u64) -> u64 {
+        self.shard_bytes + self.shard_bytes.min(drive_bytes / OVERHEAD_DIVISOR)
+    }
 }
 
 impl Rebalancer {
@@ -33,8 +44,12 @@ impl Rebalancer {
         let searching = async {
             for set in pool.clone().map(SetIndex) {
                 for space in [Keyspace::Objects, Keyspace::Versions, Keyspace::Parts] {
-                    self.find_larger((set, space), &pool, &mut largest).await?;
+                    for bucket in self.store.sets().incarnations(set, &[space]).await? {
+                        let prefix = Key::new(space, bucket, b"");
+                        self.find_larger((set, prefix), &pool, &mut largest).await?;
+                    }
                 }
+                self.find_larger((set, overflow::prefix()), &pool, &mut largest).await?;
             }
             Result::Ok(())
         };
@@ -44,34 +59,31 @@ impl Rebalancer {
         if let Some((key, layout)) = largest {
             let (bucket, name) = self.store.registers().names_of(&key).await;
             found.object = format!("{bucket}/{}", String::from_utf8_lossy(&name));
-            found.shard_bytes = layout.shard_bytes();
+            (found.bytes, found.shard_bytes) = (layout.bytes, layout.shard_bytes());
         }
         Ok(found)
     }
 
     async fn find_larger(
         &self,
-        (set, space): (SetIndex, Keyspace),
+        (set, prefix): (SetIndex, Key),
         pool: &Range<u16>,
         largest: &mut Option<(Key, Layout)>,
     ) -> Result<()> {
         let (store, skipped) = (self.store.for_records(), SkippedItems::new(JOB));
-        for bucket in store.sets().incarnations(set, &[space]).await? {
-            let mut keys =
-                KeyRange::all(set, Key::new(space, bucket, b"")).skipping_failures(Some(&skipped));
-            while let Some((key, record)) = keys.next_here(&store.registers()).await? {
-                let known = largest.as_ref().map_or(0, |(_, layout)| layout.bytes);
-                if !record.needs_payload() || record.size() <= known {
-                    continue;
-                }
-                // The move reports a manifest that cannot be read.
-                let parts =
-                    store.payload_io().parts_payloads(&key, &record).await.unwrap_or_default();
-                let larger =
-                    parts.into_iter().filter(|it| pool.contains(&it.set) && it.bytes > known);
-                if let Some(layout) = larger.max_by_key(|it| it.bytes) {
-                    *largest = Some((key, layout));
-                }
+        let mut keys = KeyRange::all(set, prefix).skipping_failures(Some(&skipped));
+        while let Some((key, record)) = keys.next_here(&store.registers()).await? {
+            let known = largest.as_ref().map_or(0, |(_, layout)| layout.bytes);
+            if !record.needs_payload() || record.size() <= known {
+                continue;
+            }
+            // The move reports a manifest that cannot be read.
+            let parts = store.payload_io().parts_payloads(&key, &record).await.unwrap_or_default();
+            let larger = parts.into_iter().filter(|it| pool.contains(&it.set) && it.bytes > known);
+            if let Some(layout) = larger.max_by_key(|it| it.bytes) {
+                let overflow = (key.space() == Keyspace::System).then(|| key.clone());
+                let overflow = overflow.and_then(|key| Overflow::decode(key, record));
+                *largest = Some((overflow.map_or(key, |it| it.owner), layout));
             }
         }
         Ok(())

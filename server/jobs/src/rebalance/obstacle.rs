@@ -11,10 +11,6 @@ pub enum Obstacle {
         set_name::of(*.0)
     )]
     Purge(SetIndex),
-    #[error(
-        "the move is waiting for the space of moved data, which is free about two minutes after its last download"
-    )]
-    Release,
     /// What a set without keys still holds.
     #[error("the decommission is waiting for {0}")]
     Remaining(&'static str),
@@ -54,8 +50,14 @@ pub enum Obstacle {
 }
 
 impl Obstacle {
-    pub fn is_lack_of_space(&self) -> bool {
-        matches!(self, Self::Size { .. } | Self::Space(_))
+    /// `is_releasing`: the drives may still keep data that has moved.
+    pub fn describe(&self, is_releasing: bool) -> String {
+        match self {
+            Self::Size { .. } | Self::Space(_) if is_releasing => format!(
+                "{self}. Waiting may be enough: the space of moved data is free about two minutes after its last download"
+            ),
+            _ => self.to_string(),
+        }
     }
 }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use basalt_engine::request::Orphan;
 use basalt_engine::seam::Clock;
-use basalt_engine::units::{Key, Keyspace, SetIndex};
+use basalt_engine::units::{Key, Keyspace, OperationId, PayloadId, SetIndex};
 use basalt_store::error::Result;
 use basalt_store::format::epoch::first_term;
 use basalt_store::format::overflow::{self, Overflow};
@@ -53,6 +53,8 @@ pub struct OverflowProgress {
 /// Closed records of one object.
 struct Closed<'a> {
     records: Vec<&'a Overflow>,
+    /// Of the records as they were closed. A later one may retain its payload for another reason.
+    operations: BTreeMap<PayloadId, OperationId>,
     /// The set of the object's key, and a handle whose steps fail once it has moved. `None` if its bucket is gone.
     home: Option<(SetIndex, Rebalancer)>,
     /// The object's payloads are to be on `home`.
@@ -152,7 +154,8 @@ impl Rebalancer {
         let old: Vec<&Overflow> = records.iter().filter(is_old).collect();
         let Some(first) = old.first() else { return Ok(None) };
         let Some(partition) = registers.partition_of_key(&first.owner).await? else {
-            return Ok(Some(Closed { records: old, home: None, returns: false }));
+            let operations = old.iter().map(|one| (one.payload, one.record.operation())).collect();
+            return Ok(Some(Closed { records: old, operations, home: None, returns: false }));
         };
         let assignment = registers.assignment().await?;
         if assignment.move_of(partition).is_some() {
@@ -166,19 +169,23 @@ impl Rebalancer {
             && !assignment.is_leaving(home)
             && (is_leaving || home == set || self.store.stager().has_room_to_return(home).await);
         let (mut due, mut listed, mut returns) = (Vec::new(), None, false);
+        let mut operations = BTreeMap::new();
         for one in old {
             let is_listed = routed.is_listed(home, one, &mut listed).await?;
-            // No record of its own keeps a part on the set to which its object has moved.
-            let can_return = home != set || one.owner.space() == Keyspace::Objects;
+            // No record of its own keeps a part on the set to which its object has moved. While a key
+            // returns, its record also tells an original from a copy.
+            let can_return = home != set
+                || one.owner.space() == Keyspace::Objects && assignment.decommission().is_none();
             let moves = may_return && can_return && (is_listed || is_leaving);
             returns |= moves;
             if moves || !routed.needs_overflow((set, home), one, &mut listed).await? {
-                registers.close_overflow(set, one).await?;
+                operations.insert(one.payload, registers.close_overflow(set, one).await?);
                 due.push(one);
             }
         }
         Ok((!due.is_empty()).then_some(Closed {
             records: due,
+            operations,
             home: Some((home, routed)),
             returns,
         }))
@@ -191,7 +198,10 @@ impl Rebalancer {
             None => closed.records.clone(),
         };
         for one in &unneeded {
-            self.store.registers().delete_overflow(pass.source, one).await?;
+            self.store
+                .registers()
+                .delete_overflow(pass.source, (one, closed.operations[&one.payload]))
+                .await?;
         }
         Ok(unneeded)
     }
@@ -239,12 +249,7 @@ impl Rebalancer {
             }
         }
         // An earlier pass may have made a copy that not every drive has yet.
-        let head = self.store.registers().read_key(home, &object).await?;
-        let is_safe = head.live().is_none()
-            || Box::pin(self.is_safe_on(home, &object)).await?
-            || *returns
-                && home == set
-                && Box::pin(self.is_recorded_everywhere(home, &object)).await?;
+        let is_safe = *returns || Box::pin(self.are_versions_safe(pass, home, &object)).await?;
         Ok(if is_safe { unneeded } else { Vec::new() })
     }
 

@@ -112,20 +112,20 @@ impl Rebalancer {
                 _ => upload.part(at as u32),
             };
             let record_key = overflow::key(&owner, layout.payload);
-            match registers.adopt_as_overflow((home, &owner), layout).await {
+            let read =
+                async || self.store.for_records().registers().read_key(set, &record_key).await;
+            let before = read().await?;
+            match registers.adopt_as_overflow((home, &owner), layout, &before).await {
                 // A record whose payload is unreadable is decided, but not acknowledged.
                 Ok(()) | Err(Error::Unknown { .. } | Error::Busy) => {}
                 Err(error) => return Err(error),
             }
-            let is_live = self
-                .store
-                .for_records()
-                .registers()
-                .read_key(set, &record_key)
-                .await?
-                .live()
-                .is_some();
-            if !is_live || !self.is_recorded_everywhere(set, &record_key).await? {
+            if !self.is_recorded_everywhere(set, &record_key).await? {
+                return Ok(false);
+            }
+            let [earlier, now] =
+                [&before, &read().await?].map(|it| it.live().map(Record::operation));
+            if now.is_none() || now == earlier {
                 return Ok(false);
             }
         }

@@ -4,12 +4,15 @@
 //! A version is coded again only while every drive of its set takes writes. It keeps its old shards
 //! until the new record is decided, as in any overwrite.
 
+use std::time::Duration;
+
 use basalt_engine::record::{COPY_BYTES_MAX, Kind, Layout, PayloadForm, Record};
 use basalt_engine::request::ListAfter;
+use basalt_engine::seam::Clock;
 use basalt_engine::units::{Incarnation, Key, Keyspace, SetIndex};
 use basalt_store::Feature;
 use basalt_store::api::StorageClass;
-use basalt_store::error::Result;
+use basalt_store::error::{Error, Result};
 use basalt_store::format::upload::names_in;
 use basalt_store::handle::KeyScope;
 use basalt_store::register::range::Range;
@@ -28,6 +31,9 @@ use crate::Jobs;
 const JOB: &str = "widening";
 /// The keys that one step of a pass reads.
 const STEP_KEYS: usize = 1024;
+/// How long, and at which interval, a step waits for the drives to reclaim the space of the previous one.
+const RECLAIM_TIME: Duration = Duration::from_secs(60);
+const RECLAIM_RECHECK: Duration = Duration::from_secs(1);
 /// Uploads come first, so that an interrupted change of parity is finished with that parity.
 const SPACES: [Keyspace; 3] = [Keyspace::Uploads, Keyspace::Objects, Keyspace::Versions];
 
@@ -80,6 +86,7 @@ impl Rebalancer {
             self.store.sets().require(Feature::RECODING).await?;
             let Some((home, routed)) = self.settled_home(key).await? else { return Ok(false) };
             let (object, room) = (object_of(key).expect("it is a version"), Room::new());
+            let (clock, mut stepped_at) = (self.store.runtime(), None);
             loop {
                 let read = routed.store.registers().read_key(home, key).await?;
                 let Some(version) = Version::of(key, &read) else { return Ok(false) };
@@ -87,10 +94,18 @@ impl Rebalancer {
                     return Ok(false);
                 }
                 let names = upload_at(home, &object, recoding_id(version.record));
-                match routed.recode_some((&names, &room), version, goal).await? {
-                    Some(0) => return Ok(true),
-                    Some(_) => {}
-                    None => return Ok(false),
+                match routed.recode_some((&names, &room), version, goal).await {
+                    Ok(Some(0)) => return Ok(true),
+                    Ok(Some(_)) => stepped_at = Some(clock.now()),
+                    Ok(None) => return Ok(false),
+                    Err(error)
+                        if (error.is_slow_or_full() || matches!(error, Error::Full { .. }))
+                            && stepped_at
+                                .is_some_and(|at| clock.now().since(at) < RECLAIM_TIME) =>
+                    {
+                        clock.sleep(RECLAIM_RECHECK).await;
+                    }
+                    Err(error) => return Err(error),
                 }
             }
         })
@@ -117,13 +132,16 @@ impl Rebalancer {
         // Without room, the drives refuse the first part.
         let only =
             Selection::from_iter(first_that_fit(&due, grant.as_ref().map_or(0, |it| it.bytes)));
-        let written = self.rewrite_version(Purpose::Recode(goal), home, version, &only).await?;
-        let left = due.len() - only.len();
-        if left > 0 && written.is_some() && record.form() == PayloadForm::Manifest {
-            let replaced = &due[..only.len()];
-            self.store.registers().release_former_parts(home, &names.object, replaced).await;
+        let rewriting = self.rewrite_version(Purpose::Recode(goal), home, version, &only);
+        let Some(written) = rewriting.await? else { return Ok(None) };
+        let listed = self.store.payload_io().parts_payloads(version.key, &written).await?;
+        let listed = Selection::from_iter(listed.iter().map(|layout| layout.payload));
+        let (left, replaced): (Vec<_>, Vec<_>) =
+            due.into_iter().partition(|it| listed.contains(&it.payload));
+        if !left.is_empty() && record.form() == PayloadForm::Manifest {
+            self.store.registers().release_former_parts(home, &names.object, &replaced).await;
         }
-        Ok(written.map(|_| left))
+        Ok(Some(left.len()))
     }
 
     /// Widens the versions of `set` that follow the key `after`, and finishes interrupted copies.

@@ -285,7 +285,8 @@ impl Rebalancer {
                     self.reshaping(&plan, &now, &self.spaces_after(&plan).await?).err();
                 if refusal.is_none() && now.sets() >= plan.new.sets.end.into() {
                     let largest = Box::pin(self.largest_payload(plan.new.sets.clone())).await?;
-                    plan.old.original_bytes = *original_bytes.insert(largest.shard_bytes);
+                    plan.old.original_bytes =
+                        *original_bytes.insert(largest.original_bytes(plan.old.drive_bytes));
                     let checked = self.reshaping(&plan, &now, &self.spaces_after(&plan).await?);
                     refusal =
                         checked.err().map(|_| PoolError::NoRoomToReturn { object: largest.object });
@@ -319,11 +320,32 @@ impl Rebalancer {
             };
             let plan = self.change_reshape(&advance).await?;
             if plan.id == id && is_formed && plan.awaits_decommission(&now) {
-                let spaces = self.spaces_after(&plan).await?;
+                let spaces = Box::pin(self.spaces_at_start(plan.clone(), &now)).await?;
                 self.command(&|now| self.reshaping(&plan, now, &spaces)).await?;
             }
             Ok(plan)
         })
+    }
+
+    /// As [`Self::spaces_after`], with room for the largest payload that clients have written since the plan was made.
+    async fn spaces_at_start(
+        &self,
+        mut plan: Reshape,
+        now: &Assignment,
+    ) -> Result<Vec<Space>, PoolError> {
+        let spaces = self.spaces_after(&plan).await?;
+        if !plan.keeps_new_pool() || plan.neighbours().is_empty() {
+            return Ok(spaces);
+        }
+        self.reshaping(&plan, now, &spaces)?;
+        let largest = self.largest_payload(plan.old.sets.clone()).await?;
+        let original_bytes = largest.original_bytes(plan.new.drive_bytes);
+        plan.new.original_bytes = plan.new.original_bytes.max(original_bytes);
+        let spaces = self.spaces_after(&plan).await?;
+        match self.reshaping(&plan, now, &spaces) {
+            Ok(_) => Ok(spaces),
+            Err(_) => Err(PoolError::NoRoomToStart { object: largest.object }),
+        }
     }
 
     /// The assignment that starts the decommission of the plan's phase, and cancels the opposite one.

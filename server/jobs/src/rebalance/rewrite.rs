@@ -147,10 +147,16 @@ impl Rebalancer {
         let Some(names) = rewriting_of(home, key, record) else { return Ok(Selection::new()) };
         let (mut parts, mut copied) = (Range::all(home, names.parts), Selection::new());
         while let Some((_, part)) = parts.next(&self.store.registers()).await? {
-            let is_here = part.payloads().any(|it| it.set == home.0);
+            let is_here = part.payloads().any(|it| self.may_stay(home, &it));
             copied.extend(is_here.then_some(PayloadId(part.version().0)));
         }
         Ok(copied)
+    }
+
+    /// Whether a copy is on a set where the version on `home` may list it.
+    fn may_stay(&self, home: SetIndex, copy: &Layout) -> bool {
+        copy.set == home.0
+            || !self.store.registers().assignment_cache().known().is_leaving(SetIndex(copy.set))
     }
 
     /// Ends one of the [`Self::rewritings`], after its version has moved or was deleted.
@@ -280,7 +286,7 @@ impl PayloadRewrite<'_> {
         let version = VersionId(layout.payload.0);
         let there = before.live().filter(|record| record.version() == version);
         let there = there.and_then(|record| record.payloads().next());
-        if let Some(there) = there.filter(|there| there.set == set.0) {
+        if let Some(there) = there.filter(|there| self.rebalancer.may_stay(set, there)) {
             return Ok(Layout { part: layout.part, ..there });
         }
         let operation = OperationId(self.rebalancer.store.runtime().random_u128());

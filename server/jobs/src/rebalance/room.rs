@@ -37,6 +37,8 @@ pub(super) struct Room {
     yields_on: Vec<SetIndex>,
     is_unlimited: bool,
     sets: RefCell<BTreeMap<SetIndex, Measurement>>,
+    /// The smallest shard that has waited in vain for each set. Others of that size do not wait again.
+    refused: RefCell<BTreeMap<SetIndex, u64>>,
     copies: Rc<Copies>,
 }
 
@@ -99,8 +101,8 @@ fn data_drives(rebalancer: &Rebalancer, set: SetIndex) -> u64 {
 
 impl Room {
     pub(super) fn new() -> Self {
-        let (reshaped, yields_on, sets, copies) = Default::default();
-        Self { reshaped, yields_on, is_unlimited: false, sets, copies }
+        let (reshaped, yields_on, sets, refused, copies) = Default::default();
+        Self { reshaped, yields_on, is_unlimited: false, sets, refused, copies }
     }
 
     pub(super) fn unlimited() -> Self {
@@ -181,11 +183,19 @@ impl Room {
                 let shard = most.div_ceil(data).min(limits.shared).max(least);
                 self.sets.borrow_mut().entry(set).and_modify(|it| it.limits = limits.less(shard));
                 *self.copies.running.borrow_mut().entry(set).or_default() += shard;
+                self.refused.borrow_mut().retain(|of, refused| *of != set || *refused > shard);
                 let (copies, clock) = (Rc::clone(&self.copies), clock.clone());
                 return Some(Grant { bytes: shard * data, taken: (set, shard), copies, clock });
             }
             let is_recent = |ended: Moment| clock.now().since(ended) < RELEASE_TIME;
-            if is_alone && !self.copies.last_ended.get().is_some_and(is_recent) {
+            if is_alone && !self.copies.last_ended.get().is_some_and(is_recent)
+                || self.refused.borrow().get(&set).is_some_and(|refused| *refused <= least)
+            {
+                self.refused
+                    .borrow_mut()
+                    .entry(set)
+                    .and_modify(|it| *it = least.min(*it))
+                    .or_insert(least);
                 return None;
             }
             clock.sleep(RECHECK).await;

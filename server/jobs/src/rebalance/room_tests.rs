@@ -64,7 +64,8 @@ async fn move_data(store: &Store, key: &Bytes, versions: &[Version]) -> (usize, 
     for (version, bytes) in versions {
         assert!(get(store, key, *version).await == *bytes);
         let object = store.objects().object(BUCKET, key, *version, false).await.unwrap();
-        moved += usize::from(object.record.payloads().all(|layout| layout.set == NEW.0));
+        let payloads = store.payload_io().payloads_of(&object.key, &object.record).await.unwrap();
+        moved += usize::from(payloads.iter().all(|layout| layout.set == NEW.0));
     }
     (moved, seals)
 }

@@ -43,11 +43,30 @@ pub(super) fn shortage(next: &Assignment, spaces: &[Space]) -> Option<(SetIndex,
     let used: u128 = spaces.iter().map(|space| u128::from(space.used)).sum();
     let mut sets = (0..).map(SetIndex).zip(spaces.iter().zip(next.counts_at_most()));
     sets.find_map(|(set, (space, partitions))| {
-        let needed = ((used * u128::from(partitions) / u128::from(PARTITIONS)) as u64)
-            .saturating_sub(space.used);
-        let available = space.free.saturating_sub(space.capacity / 100 * (100 - FILL_PERCENT_MAX));
+        let (needed, available) = (received(used, partitions, space), space.available());
         (!next.is_leaving(set) && needed > available).then_some((set, needed, available))
     })
+}
+
+/// Whether some set that stays has room for a payload of `bytes` after all other data has moved.
+pub(super) fn takes_last(next: &Assignment, spaces: &[Space], bytes: u64) -> bool {
+    let others = spaces.iter().map(|space| space.used).sum::<u64>().saturating_sub(bytes);
+    let mut sets = (0..).map(SetIndex).zip(spaces.iter().zip(next.counts_at_most()));
+    sets.any(|(set, (space, partitions))| {
+        let arriving = received(others.into(), partitions, space);
+        !next.is_leaving(set) && arriving + bytes <= space.available()
+    })
+}
+
+/// The bytes that a set lacks of its part of `used`.
+fn received(used: u128, partitions: u16, space: &Space) -> u64 {
+    ((used * u128::from(partitions) / u128::from(PARTITIONS)) as u64).saturating_sub(space.used)
+}
+
+impl Space {
+    fn available(self) -> u64 {
+        self.free.saturating_sub(self.capacity / 100 * (100 - FILL_PERCENT_MAX))
+    }
 }
 
 impl Rebalancer {

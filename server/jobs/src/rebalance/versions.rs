@@ -98,6 +98,34 @@ impl Rebalancer {
         Ok((are_safe? && is_safe).then_some(waiting))
     }
 
+    /// Whether all that the versions of an object have outside the source is safe.
+    pub(super) async fn are_versions_safe(
+        &self,
+        pass: &Pass,
+        home: SetIndex,
+        object: &Key,
+    ) -> Result<bool> {
+        let is_safe = async |key: &Key, record: &Record| {
+            if record.kind() != Kind::Data {
+                return Ok(true);
+            }
+            let mut payloads = self.store.payload_io().payloads_of(key, record).await?;
+            payloads.retain(|layout| layout.set == home.0 || layout.set != pass.source.0);
+            self.are_copies_safe(pass, (home, key), payloads).await
+        };
+        let read = self.store.registers().read_key(home, object).await?;
+        let Some((_, head)) = read.head() else { return Ok(true) };
+        if head.lineage().is_some() {
+            let mut archives = self.archives(home, object).await?;
+            while let Some((archive, record)) = archives.next(&self.store.registers()).await? {
+                if !is_safe(&archive, &record).await? {
+                    return Ok(false);
+                }
+            }
+        }
+        is_safe(object, head).await
+    }
+
     /// About the bytes that [`Self::move_payloads`] would copy.
     pub(super) async fn bytes_to_move(&self, home: SetIndex, object: &Key) -> Result<u64> {
         let bytes_of = async |key: &Key, record: &Record| {
@@ -269,20 +297,18 @@ impl Rebalancer {
     ) -> Result<Option<(Selection, SetIndex, Option<Grant>)>> {
         let copied = self.copied_parts(home, key, record).await?;
         // The drives keep some space for payloads that travel with their records.
-        let (free, due): (Vec<&Layout>, Vec<&Layout>) =
+        let (free, mut due): (Vec<&Layout>, Vec<&Layout>) =
             due.into_iter().partition(|it| copied.contains(&it.payload) || it.is_co_staged());
-        let mut only = Selection::from_iter(free.iter().map(|layout| layout.payload));
+        let (mut only, has_due) =
+            (Selection::from_iter(free.iter().map(|layout| layout.payload)), !due.is_empty());
+        if self.returns_to(pass.source, home) {
+            // A large payload may not find room to come back, so it stays where it is.
+            due.retain(|layout| !pass.room.is_large(self, home, layout.bytes));
+        }
         let Some(least) = due.first().map(|layout| layout.bytes) else {
-            return Ok(Some((only, home, None)));
+            return Ok((!has_due || !only.is_empty()).then_some((only, home, None)));
         };
         let most = due.iter().map(|layout| layout.bytes).sum::<u64>().min(STEP_BYTES_MAX);
-        // A large payload may not find room to come back, so it stays where it is.
-        if only.is_empty()
-            && self.returns_to(pass.source, home)
-            && pass.room.is_large(self, home, least)
-        {
-            return Ok(None);
-        }
         for to in [home].into_iter().chain(self.overflow_targets(pass.source, home)) {
             if let Some(grant) = pass.room.take(self, to, (least, most)).await {
                 only.extend(first_that_fit(due, grant.bytes));
@@ -319,22 +345,32 @@ impl Rebalancer {
     ) -> Result<Option<Record>> {
         let Version { key, record, before, .. } = version;
         let upload = rewriting_of(home, key, record);
-        let written =
-            match self.rewritten_for((purpose, Some(only)), home, key, record, before).await {
-                Ok(contents) => {
-                    let overflows = upload.is_none() && contents.0.payloads[0].set != home.0;
-                    self.replace_record(home, version, contents, overflows).await?
+        let rewrite = async |only: &Selection| {
+            self.rewritten_for((purpose, Some(only)), home, key, record, before).await
+        };
+        let mut rewritten = rewrite(only).await;
+        // The parts before the failed one replace their originals, which frees space and ends the upload.
+        if matches!(rewritten, Err(Error::Unreadable { .. } | Error::Full { .. }))
+            && let copied = self.copied_parts(home, key, record).await?
+            && !copied.is_empty()
+        {
+            rewritten = Box::pin(rewrite(&copied)).await;
+        }
+        let written = match rewritten {
+            Ok(contents) => {
+                let overflows = upload.is_none() && contents.0.payloads[0].set != home.0;
+                self.replace_record(home, version, contents, overflows).await?
+            }
+            // The drives do not keep a payload for this reader.
+            Err(error @ Error::Unreadable { .. }) => {
+                let now = self.store.registers().read_key(home, key).await?;
+                if now.head().is_some_and(|(_, it)| it.operation() == record.operation()) {
+                    return Err(error);
                 }
-                // The drives do not keep a payload for this reader.
-                Err(error @ Error::Unreadable { .. }) => {
-                    let now = self.store.registers().read_key(home, key).await?;
-                    if now.head().is_some_and(|(_, it)| it.operation() == record.operation()) {
-                        return Err(error);
-                    }
-                    None
-                }
-                Err(error) => return Err(error),
-            };
+                None
+            }
+            Err(error) => return Err(error),
+        };
         if let Some(names) = upload {
             self.end_rewriting(&names, &mut None).await?;
         }

@@ -331,7 +331,7 @@ fn outbound_request(target: &Target, url: &Uri, documents: &[Bytes]) -> Outbound
     );
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     if let Some(token) = &target.token {
-        let mut value = HeaderValue::from_str(token.reveal()).expect("it was checked");
+        let mut value = HeaderValue::from_bytes(token.reveal().as_bytes()).expect("it was checked");
         value.set_sensitive(true);
         headers.insert(AUTHORIZATION, value);
     }

@@ -144,7 +144,7 @@ impl Target {
         };
         let token = get("auth_token");
         if let Some(token) = &token
-            && HeaderValue::from_str(token.value).is_err()
+            && HeaderValue::from_bytes(token.value.as_bytes()).is_err()
         {
             return Err(CommandError::usage(
                 format!("{} cannot be used", token.name),

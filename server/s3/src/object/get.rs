@@ -526,7 +526,7 @@ pub(crate) fn unsatisfiable(asked: Option<&str>, size: u64) -> S3Error {
         failure = failure.with("RangeRequested", asked);
     }
     failure = failure.with("ActualObjectSize", size.to_string());
-    let range = HeaderValue::from_str(&format!("bytes */{size}")).expect("plain text");
+    let range = HeaderValue::from_bytes(format!("bytes */{size}").as_bytes()).expect("plain text");
     failure.headers.push((CONTENT_RANGE, range));
     failure
 }

@@ -121,7 +121,7 @@ impl Rule {
                  ExposeHeader."
             ));
         }
-        let is_text = |value: &String| http::HeaderValue::from_str(value).is_ok();
+        let is_text = |value: &String| http::HeaderValue::from_bytes(value.as_bytes()).is_ok();
         if !self.origins.iter().chain(&self.headers).chain(&self.exposed).all(is_text) {
             return invalid(
                 "A CORS rule contains a value that is not valid in an HTTP header.".to_owned(),

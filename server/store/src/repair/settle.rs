@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use basalt_engine::generation::has_expired;
-use basalt_engine::record::{Layout, Record};
+use basalt_engine::record::{Kind, Layout, Record};
 use basalt_engine::request::{Certificate, Digest, Orphan, Refusal, Reply, Request, SmallShard};
 use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::subset::DriveSet;
@@ -355,7 +355,7 @@ impl Repair {
         let Some(object) = object else { return Ok(false) };
         let home = self.registers().moved_to(set, key).await?.unwrap_or(set);
         let read = self.registers().read_key(home, &object).await?;
-        if read.head().is_some_and(|(_, record)| record.may_be_found_again()) {
+        if read.head().is_some_and(|(_, record)| record.kind() == Kind::Lost) {
             return Ok(true);
         }
         Ok(may_have_archives(read.head())

@@ -105,7 +105,7 @@ impl Connection {
         *message.method_mut() = request.method.clone();
         *message.headers_mut() = request.headers.clone();
         let host = host_and_port(&request.to);
-        message.headers_mut().insert(HOST, HeaderValue::from_str(host)?);
+        message.headers_mut().insert(HOST, HeaderValue::from_bytes(host.as_bytes())?);
         let query = request.to.query().map(|query| format!("?{query}")).unwrap_or_default();
         let mut target = format!("{}{query}", request.to.path());
         if let Some(proxy) = &self.forwarder {

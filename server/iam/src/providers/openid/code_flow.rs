@@ -154,7 +154,8 @@ fn redemption(
         Some(secret) if !issuer.takes_secret_in_form => {
             let pair =
                 STANDARD.encode(format!("{}:{}", encoded(&provider.client_id), encoded(secret)));
-            let mut basic = HeaderValue::from_str(&format!("Basic {pair}")).expect("ASCII");
+            let mut basic =
+                HeaderValue::from_bytes(format!("Basic {pair}").as_bytes()).expect("ASCII");
             basic.set_sensitive(true);
             (form(&fields), Some(basic))
         }

@@ -171,7 +171,7 @@ impl Issuers {
     /// Fetches the userinfo claims for an access token.
     pub(super) async fn userinfo(&self, issuer: &Issuer, token: &str) -> Result<Claims, String> {
         let at = issuer.userinfo.clone().ok_or("the provider has no userinfo_endpoint")?;
-        let bearer = HeaderValue::from_str(&format!("Bearer {token}"));
+        let bearer = HeaderValue::from_bytes(format!("Bearer {token}").as_bytes());
         let mut bearer = bearer.map_err(|_| "the access token is not a valid header value")?;
         bearer.set_sensitive(true);
         match document(&self.runner, at, Some(bearer)).await? {
