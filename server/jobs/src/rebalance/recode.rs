@@ -126,12 +126,13 @@ impl Rebalancer {
             [] | [_] => None,
             [first, ..] => {
                 let most = due.iter().map(|layout| layout.bytes).sum::<u64>().min(STEP_BYTES_MAX);
-                room.take(self, home, (first.bytes, most)).await
+                room.take(self, home, (first.bytes, 2 * most)).await
             }
         };
+        // No space is reserved from clients, and the new record needs some too, so a step takes half of the room.
         // Without room, the drives refuse the first part.
         let only =
-            Selection::from_iter(first_that_fit(&due, grant.as_ref().map_or(0, |it| it.bytes)));
+            Selection::from_iter(first_that_fit(&due, grant.as_ref().map_or(0, |it| it.bytes / 2)));
         let rewriting = self.rewrite_version(Purpose::Recode(goal), home, version, &only);
         let Some(written) = rewriting.await? else { return Ok(None) };
         let listed = self.store.payload_io().parts_payloads(version.key, &written).await?;

@@ -34,7 +34,7 @@ async fn write_versions(store: &Store) -> Vec<Version> {
 /// Also checks that nothing which the versions need counts as an orphan.
 async fn assert_shards(store: &Store, versions: &[Version], expected: (u8, u8)) {
     settle_all(store).await;
-    free_orphans(store).await;
+    free_orphans(&store.for_records()).await;
     for (version, bytes) in versions {
         assert!(get(store, &KEY, *version).await == *bytes);
         let object = store.objects().object(BUCKET, &KEY, *version, false).await.unwrap();
