@@ -101,7 +101,7 @@ pub(crate) struct Options {
     /// Instead, measure how fast four nodes heal a replaced drive, and a node that has missed writes
     #[arg(long, groups = ["mode", "alone"])]
     healing: bool,
-    /// Instead, compare a reshape of four nodes with a decommission
+    /// Instead, compare reshapes and a decommission with the rate of PUTs
     #[arg(long, groups = ["mode", "alone"])]
     reshape: bool,
     /// Instead, compare the workloads of analytics and training jobs [default: all parts]

@@ -1,96 +1,176 @@
-//! `cargo xtask bench --reshape`: gives each of four nodes two more drives by a reshape, and by turns reaches
-//! the same layout in other directories by a decommission.
+//! `cargo xtask bench --reshape`: compares the rate of a move with that of the PUTs which wrote its objects,
+//! and a client's latency during the move with that before it.
 
 use std::ops::RangeInclusive;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use anyhow::{Context, Result, ensure};
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::deployment::{Deployment, LIMIT, NODES, admin, plan_cluster};
+use super::deployment::{Deployment, LIMIT, admin, plan, plan_cluster};
+use super::load::{Target, alongside};
 use super::table::Table;
 use super::work::{CONNECTIONS, Case, LARGE_BYTES, SMALL_BYTES, Verb, Workload};
 use super::{MIB, Options, flush, page};
 use crate::fleet::Fleet;
 use crate::proc;
-use crate::server::Launch;
+use crate::server::{Launch, Layout};
 use crate::verdict::Verdict;
 
 const MOVE_LIMIT: Duration = Duration::from_secs(3600);
 const POLL: Duration = Duration::from_millis(250);
+/// The pause of the client whose latency is measured, and how long it runs before the move.
+const PROBE_PAUSE: Duration = Duration::from_millis(10);
+const PROBE_TIME: Duration = Duration::from_secs(4);
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy)]
 enum Method {
     Reshape,
     Decommission,
+    ReshapeOfOneDrive,
+}
+
+impl Method {
+    fn title(self) -> &'static str {
+        match self {
+            Self::Reshape => "Reshape, 4x4 to 4x6",
+            Self::Decommission => "Decommission, 4x4 to 4x6",
+            Self::ReshapeOfOneDrive => "Reshape, 1 drive to 4",
+        }
+    }
 }
 
 pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
-    let (large, small) = if options.short { (20, 200) } else { (400, 4_000) };
-    let workloads = [(LARGE_BYTES, large), (SMALL_BYTES, small)]
-        .map(|(bytes, keys)| Workload::new(Case::new(Verb::Get, bytes, keys, CONNECTIONS)));
-    let bytes = (large * LARGE_BYTES + small * SMALL_BYTES) as f64;
-    let (mut table, mut methods) = (Table::default(), [Method::Reshape, Method::Decommission]);
+    let (large, small) = if options.short { (20, 200) } else { (200, 10_000) };
+    let mut tables = [(LARGE_BYTES, large), (SMALL_BYTES, small)].map(|(bytes, keys)| {
+        (Workload::new(Case::new(Verb::Get, bytes, keys, CONNECTIONS)), Table::default())
+    });
+    let mut methods = [Method::Reshape, Method::Decommission, Method::ReshapeOfOneDrive];
     for round in 1..=options.rounds() {
-        for method in methods {
-            let place = tempfile::tempdir_in(folder).context("a folder for the drives")?;
-            let mut fleet = plan_cluster(options, place.path())?;
-            let old = pool(&fleet.launches, 1..=4)?;
-            list_pools(&mut fleet, place.path(), &[old])?;
-            let mut nodes = Deployment::start(fleet)?;
-            workloads.iter().try_for_each(|workload| workload.fill(&nodes.target))?;
-            flush(folder)?;
-            let seconds = move_data(&mut nodes, place.path(), method)?;
-            let of_nodes = |figure: fn(u32) -> Result<u64>| {
-                nodes.target.pids.iter().map(|pid| figure(*pid)).collect::<Result<Vec<_>>>()
-            };
-            let written: u64 = of_nodes(proc::written_bytes)?.iter().sum();
-            let peak = of_nodes(proc::peak_bytes)?.into_iter().fold(0, u64::max);
-            println!("round {round} of {}, {method:?}: {seconds:.1} s", options.rounds());
-            for (row, value) in [
-                ("MiB/s", bytes / MIB / seconds),
-                ("Bytes written to drives, per byte", written as f64 / bytes),
-                ("Largest peak memory of a node, MiB", peak as f64 / MIB),
-            ] {
-                table.add(row, &format!("{method:?}"), value);
-            }
-            for workload in &workloads {
-                workload.measure_some(&nodes.target, 0..workload.case.keys, Duration::MAX)?;
+        for (workload, table) in &mut tables {
+            for method in methods {
+                let figures = measure(options, folder, workload, method)?;
+                println!(
+                    "round {round}, {}, {}: {figures:.1?}",
+                    workload.case.keys,
+                    method.title()
+                );
+                figures.iter().for_each(|(row, value)| table.add(row, method.title(), *value));
             }
         }
         methods.reverse();
     }
+    let [(_, of_large), (_, of_small)] = tables;
+    let text = of_large.text(&format!("{large} objects of 10 MiB"))
+        + &of_small.text(&format!("{small} objects of 4 KiB"));
     let method = format!(
-        "{large} objects of 10 MiB and {small} of 4 KiB; a memory budget of {} per node; medians of {} turns.",
+        "A memory budget of {} per node; medians of {} turns.",
         options.budget,
         options.rounds()
     );
-    page::publish_own(options, &table.with_ratios().text("16 drives to 24"), &method)?;
+    page::publish_own(options, &text, &method)?;
     Ok(Verdict::of(true))
 }
 
-/// Restarts the nodes with the new pool, and returns the seconds from then until the old one is removed.
-fn move_data(nodes: &mut Deployment, folder: &Path, method: Method) -> Result<f64> {
+/// Writes the objects, moves them, and reads them back. Returns the figures by their rows.
+fn measure(
+    options: &Options,
+    folder: &Path,
+    workload: &Workload,
+    method: Method,
+) -> Result<Vec<(&'static str, f64)>> {
+    let place = tempfile::tempdir_in(folder).context("a folder for the drives")?;
+    let mut nodes = Deployment::start(plan_old_pool(options, place.path(), method)?)?;
+    let (Case { keys, bytes, .. }, began) = (workload.case, Instant::now());
+    workload.fill(&nodes.target)?;
+    let put_rate = keys as f64 / began.elapsed().as_secs_f64();
+    flush(folder)?;
+    let (usual_ms, ()) = with_probe(&nodes.target, || {
+        thread::sleep(PROBE_TIME);
+        Ok(())
+    })?;
+    begin_move(&mut nodes, place.path(), method)?;
+    let (moving_ms, seconds) = with_probe(&nodes.target, || await_end(&nodes.fleet.launches[0]))?;
+    let of_nodes = |figure: fn(u32) -> Result<u64>| {
+        nodes.target.pids.iter().map(|pid| figure(*pid)).collect::<Result<Vec<_>>>()
+    };
+    let written: u64 = of_nodes(proc::written_bytes)?.iter().sum();
+    let peak = of_nodes(proc::peak_bytes)?.into_iter().fold(0, u64::max);
+    workload.measure_some(&nodes.target, 0..keys, Duration::MAX)?;
+    let move_rate = keys as f64 / seconds;
+    let mut figures = vec![
+        ("PUT, objects/s", put_rate),
+        ("Move, objects/s", move_rate),
+        ("Move / PUT", move_rate / put_rate),
+        ("A client's p99 before the move, ms", usual_ms),
+        ("The same during the move, ms", moving_ms),
+        ("Largest peak memory of a node, MiB", peak as f64 / MIB),
+    ];
+    let per_byte = ("Bytes written to drives, per byte", written as f64 / (keys * bytes) as f64);
+    figures.extend((bytes == LARGE_BYTES).then_some(per_byte));
+    Ok(figures)
+}
+
+fn plan_old_pool(options: &Options, folder: &Path, method: Method) -> Result<Fleet> {
+    if let Method::ReshapeOfOneDrive = method {
+        let mut fleet = plan(&options.program()?, folder, 1, Layout { drives: 1, parity: 0 })?;
+        let launch = &mut fleet.launches[0];
+        launch.drives = vec![launch.drive(0).display().to_string()];
+        // Each layout has its default parity.
+        launch.environment = vec![("BASALT_MEMORY", options.budget.clone())];
+        return Ok(fleet);
+    }
+    let mut fleet = plan_cluster(options, folder)?;
+    let old = pool(&fleet.launches, 1..=4)?;
+    list_pools(&mut fleet, folder, &[old])?;
+    Ok(fleet)
+}
+
+/// Runs `work` while one client writes and reads small objects. Returns that client's p99 in ms.
+fn with_probe<T>(target: &Target, work: impl FnOnce() -> Result<T>) -> Result<(f64, T)> {
+    let probe = Workload::new(Case::new(Verb::Put, SMALL_BYTES, 100, 1));
+    let probing = |has_ended: &AtomicBool| {
+        let (mut client, mut latencies) = (target.client(), Vec::new());
+        for number in (0..).take_while(|it| *it == 0 || !has_ended.load(Ordering::Relaxed)) {
+            for verb in [Verb::Put, Verb::Get] {
+                thread::sleep(PROBE_PAUSE);
+                let began = Instant::now();
+                probe.send(verb, &mut client, number)?;
+                latencies.push(began.elapsed());
+            }
+        }
+        latencies.sort_unstable();
+        Ok(latencies[latencies.len() * 99 / 100].as_secs_f64() * 1e3)
+    };
+    alongside(probing, work)
+}
+
+fn old_pool(first: &Launch) -> Result<Value> {
+    Ok(admin(first, "GET", "pools/list", &[])?[0].take())
+}
+
+/// Restarts the nodes with the new pool, and returns when the decommission of the old one has started.
+fn begin_move(nodes: &mut Deployment, folder: &Path, method: Method) -> Result<()> {
     let launches = nodes.fleet.launches.clone();
     let (first, pool) = (&launches[0], |drives| pool(&launches, drives));
     let pools = match method {
-        Method::Reshape => {
-            let new = pool(1..=6)?;
-            admin(first, "POST", "reshape/start", &[("drives", &json!(new).to_string())])?;
-            vec![new]
-        }
+        Method::Reshape => vec![pool(1..=6)?],
         Method::Decommission => vec![pool(1..=4)?, pool(5..=10)?],
+        Method::ReshapeOfOneDrive => vec![vec![pool(1..=4)?[0].replace(&first.endpoint(), "")]],
     };
-    nodes.fleet.stop(0..NODES)?;
+    if let [new] = &pools[..] {
+        admin(first, "POST", "reshape/start", &[("drives", &json!(new).to_string())])?;
+    }
+    nodes.fleet.stop(nodes.fleet.nodes())?;
     list_pools(&mut nodes.fleet, folder, &pools)?;
     nodes.resume(LIMIT)?;
 
-    let (start, old_pool) =
-        (Instant::now(), || anyhow::Ok(admin(first, "GET", "pools/list", &[])?[0].take()));
+    let start = Instant::now();
     if let Method::Decommission = method {
-        let old = old_pool()?;
+        let old = old_pool(first)?;
         let name = old["cmdline"].as_str().context("the pool has no name")?;
         // The command is refused until the new pool is in use.
         while let Err(error) = admin(first, "POST", "pools/decommission", &[("pool", name)]) {
@@ -98,8 +178,19 @@ fn move_data(nodes: &mut Deployment, folder: &Path, method: Method) -> Result<f6
             thread::sleep(POLL);
         }
     }
-    while old_pool()?["decommissionInfo"]["complete"] != true {
-        ensure!(start.elapsed() < MOVE_LIMIT, "the data has not moved: {}", old_pool()?);
+    // Year 1 stands for no time.
+    while old_pool(first)?["decommissionInfo"]["startTime"].as_str().is_none_or(|it| it < "1") {
+        ensure!(start.elapsed() < LIMIT, "the move does not start: {}", old_pool(first)?);
+        thread::sleep(POLL / 5);
+    }
+    Ok(())
+}
+
+/// Returns the seconds until the old pool is removed.
+fn await_end(first: &Launch) -> Result<f64> {
+    let start = Instant::now();
+    while old_pool(first)?["decommissionInfo"]["complete"] != true {
+        ensure!(start.elapsed() < MOVE_LIMIT, "the data has not moved: {}", old_pool(first)?);
         thread::sleep(POLL);
     }
     Ok(start.elapsed().as_secs_f64())
