@@ -61,6 +61,7 @@ struct Run {
     /// The objects that were acknowledged, with their sizes.
     objects: RefCell<Vec<(String, usize)>>,
     has_ended: Cell<bool>,
+    is_cancelled: Cell<bool>,
     is_reverting: Cell<bool>,
     awaits_cancellation: Cell<bool>,
 }
@@ -79,7 +80,7 @@ pub fn run(seed: u64) -> Ran {
         part_bytes: (drives - usize::from(parity)) * (60 << 20) / large_parts as usize,
         fill_percent: match (kind, large_parts) {
             // A reshape starts only with room for two copies of the part.
-            (Kind::Reshape, 1) => 36 + prng.below(20),
+            (Kind::Reshape, 1) => 36 + prng.below(15),
             _ => 75 + prng.below(11),
         },
         has_damage: prng.coin(),
@@ -117,6 +118,7 @@ pub fn run(seed: u64) -> Ran {
             case,
             objects: RefCell::default(),
             has_ended: Cell::new(false),
+            is_cancelled: Cell::new(false),
             is_reverting: Cell::new(false),
             awaits_cancellation: Cell::new(case.cancels_after.is_some()),
         };
@@ -315,6 +317,8 @@ impl Run {
             self.cluster.pass(2 * SECOND).await;
             let Some(Ok(status)) = self.ask(Status::read).await else { continue };
             if let Some(removed) = status.removed {
+                let is_kept = !self.is_cancelled.get() || removed != self.old_sets();
+                assert!(is_kept, "the old pool is removed after an accepted cancellation");
                 self.has_ended.set(true);
                 return removed;
             }
@@ -337,10 +341,7 @@ impl Run {
                 };
                 self.ask(mark).await;
             }
-            if self.case.large_parts == 1
-                && (status.is_stalled && advises("cancel the move")
-                    || advises("cancel the reshape"))
-            {
+            if self.case.large_parts == 1 && status.is_stalled && advises("cancel the move") {
                 cancels_at.get_or_insert(Moment::default());
             }
             if cancels_at.is_some_and(|at| at <= world.now()) && self.cancel().await {
@@ -357,7 +358,9 @@ impl Run {
             Kind::Reshape => store.for_records().rebalancer().cancel_reshape().await.map(drop),
             _ => store.rebalancer().cancel_decommission(SetIndex(0)).await,
         };
-        !matches!(self.ask(cancel).await, None | Some(Err(PoolError::Store(_))))
+        let answer = self.ask(cancel).await;
+        self.is_cancelled.set(answer == Some(Ok(())));
+        !matches!(answer, None | Some(Err(PoolError::Store(_))))
     }
 
     /// Restarts all nodes without the `removed` sets, and reads everything.
@@ -404,11 +407,6 @@ impl Status {
         for set in store.sets().indexes().filter(|set| !assignment.is_closed(*set)) {
             totals.push(RebalanceTotals::read(&store, set, &assignment).await?);
         }
-        let refusal = match &plan {
-            Some(plan) => store.rebalancer().advance_reshape(plan.id).await.err(),
-            None => None,
-        };
-        let refusal = refusal.filter(|it| !matches!(it, PoolError::Store(_)));
         let is_reverting = plan.as_ref().is_some_and(|plan| plan.phase == ReshapePhase::Reverting);
         let has_ended = assignment.sets() == usize::from(store.sets().count())
             && !assignment.has_moves_left()
@@ -431,11 +429,7 @@ impl Status {
             is_reverting,
             removed: has_ended.then(|| closed.map_or(0..0, |it| it.sets.clone())),
             is_stalled: totals.iter().all(|set| set.is_stalled(store.runtime().wall().0)),
-            obstacles: totals
-                .into_iter()
-                .filter_map(|set| set.obstacle)
-                .chain(refusal.map(|it| it.to_string()))
-                .collect(),
+            obstacles: totals.into_iter().filter_map(|set| set.obstacle).collect(),
         })
     }
 }

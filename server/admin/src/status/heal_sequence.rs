@@ -89,6 +89,11 @@ impl Options {
         match inspector.update_parity(bucket, key, Some(name)).await {
             Ok(true) => {}
             Ok(false) => return Ok((report, false)),
+            Err(Error::Full { .. }) => {
+                let cause =
+                    "the drives have no room for a second copy of it, or of one of its parts";
+                return Err(Error::Reshape(cause.to_owned()));
+            }
             Err(Error::Unavailable { .. }) => {
                 let cause =
                     "its parity changes only while all drives of its erasure set take writes";

@@ -164,7 +164,7 @@ impl Reshaper {
         let (first, original_bytes) = (sets.count(), largest.original_bytes(drive_bytes));
         let new =
             ReshapeSide { sets: first..first + after.sets as u16, drive_bytes, original_bytes };
-        let check = async |drive_bytes: u64| {
+        let check = async |after: Tolerance, drive_bytes: u64| {
             let capacities =
                 vec![drive_bytes * (after.data_drives() / after.sets) as u64; after.sets];
             rebalancer
@@ -172,8 +172,8 @@ impl Reshaper {
                 .await
         };
         let checked = match (
-            check(drive_bytes).await,
-            check(drive_bytes.saturating_sub(original_bytes)).await,
+            check(after, drive_bytes).await,
+            check(after, drive_bytes.saturating_sub(original_bytes)).await,
         ) {
             (Ok(()), Err(PoolError::NoSpaceToReshape { .. })) => {
                 Err(PoolError::NoRoomForObject { object: largest.object })
@@ -183,6 +183,15 @@ impl Reshaper {
         match checked {
             Err(PoolError::Store(error)) => return Err(error),
             checked => findings.obstacles.extend(checked.err().map(|error| error.to_string())),
+        }
+        let mut nearest_good = after
+            .nearest_good(before, request.classes)
+            .filter(|_| !findings.doubts.is_empty() || after.holds_no_more_than(before));
+        if let Some(nearest) = nearest_good
+            && let Err(PoolError::NoSpaceToReshape { .. }) =
+                check(nearest, drive_bytes.saturating_sub(original_bytes)).await
+        {
+            nearest_good = None;
         }
         let side = |tolerance: Tolerance, drive_bytes| Side {
             tolerance,
@@ -198,9 +207,7 @@ impl Reshaper {
                     / before.sets.min(after.sets) as u64,
             command_line: change.command_line(),
             set_drive_count: set_drives.filter(|_| !change.new.is_from_file()),
-            nearest_good: after
-                .nearest_good(before, request.classes)
-                .filter(|_| !findings.doubts.is_empty() || after.holds_no_more_than(before)),
+            nearest_good,
             findings,
         };
         let deployment = sets.deployment().to_string();

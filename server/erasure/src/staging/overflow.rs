@@ -55,6 +55,32 @@ impl Stager {
         })
     }
 
+    pub(super) fn is_leaving(&self, layout: &Layout) -> bool {
+        self.registers().assignment_cache().known().is_leaving(SetIndex(layout.set))
+    }
+
+    /// For a payload whose set began to leave while it was staged, so that the decommission has not counted it.
+    pub(super) fn require_room_to_move<'a>(
+        &'a self,
+        layout: &'a Layout,
+    ) -> LocalBoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let (own, assignment) =
+                (SetIndex(layout.set), self.registers().assignment_cache().known());
+            if self.space(own).await.is_none_or(|space| layout.shard_bytes() <= space.reserve) {
+                return Ok(());
+            }
+            for set in self.sets().indexes().filter(|set| !assignment.is_leaving(*set)) {
+                let room = self.space(set).await.map_or(0, |space| space.above(MARGINS_TO_RECEIVE));
+                // Half of the room is left for the data that was counted.
+                if room / 2 * self.data_drives(set, StorageClass::Standard) >= layout.bytes {
+                    return Ok(());
+                }
+            }
+            Err(Error::Full { set: own })
+        })
+    }
+
     fn place_by_space<'a>(
         &'a self,
         key: &'a Key,
@@ -66,7 +92,7 @@ impl Stager {
             let space = self.space(set).await;
             let is_short = space.is_some_and(|space| space.above(1) < layout.shard_bytes());
             // The reserve would not cover its copy, so it must not have to move.
-            let is_immovable = self.registers().assignment_cache().known().is_leaving(set)
+            let is_immovable = self.is_leaving(&layout)
                 && space.is_some_and(|space| space.reserve < layout.shard_bytes());
             if (is_short || is_immovable) && !layout.is_co_staged() {
                 match self.layout_elsewhere(key, class, &layout).await {

@@ -82,13 +82,16 @@ pub(super) async fn stage_once<'a>(
             (body.finish(&sums)?, Some(SmallShard::copy(layout.payload, bytes)));
         return Ok((Staged { operation, layout: Some(layout), sums, checksums, copy }, None));
     }
-    let discard = DiscardOnDrop::new(stager, &layout);
+    let (discard, was_leaving) = (DiscardOnDrop::new(stager, &layout), stager.is_leaving(&layout));
     let recipients = &Recipients::new(layout.drives());
     let target = Target { stager, key, operation, layout: &layout, recipients };
     let (durable, sums) = {
         let source = pin!(stream_of(body));
         write_shards(&target, &mut Intake::new(stager, source), hash).await?
     };
+    if !was_leaving && stager.is_leaving(&layout) {
+        stager.require_room_to_move(&layout).await?;
+    }
     let checksums = body.finish(&sums)?;
     let staged = Staged { operation, layout: Some(layout), sums, checksums, copy: None };
     match durable {

@@ -24,7 +24,7 @@ const OVERHEAD_DIVISOR: u64 = 16;
 pub struct LargestPayload {
     pub bytes: u64,
     /// On each of its drives.
-    shard_bytes: u64,
+    pub(super) shard_bytes: u64,
     /// `BUCKET/KEY`.
     pub object: String,
     /// Whether the search has run out of time.

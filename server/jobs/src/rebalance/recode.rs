@@ -31,6 +31,8 @@ use crate::Jobs;
 const JOB: &str = "widening";
 /// The keys that one step of a pass reads.
 const STEP_KEYS: usize = 1024;
+/// A payload up to this size is copied without asking the drives for their free space.
+const UNMEASURED_BYTES_MAX: u64 = 16 << 20;
 /// How long, and at which interval, a step waits for the drives to reclaim the space of the previous one.
 const RECLAIM_TIME: Duration = Duration::from_secs(60);
 const RECLAIM_RECHECK: Duration = Duration::from_secs(1);
@@ -123,14 +125,16 @@ impl Rebalancer {
         let mut due = self.store.payload_io().parts_payloads(version.key, record).await?;
         due.retain(|layout| goal.changes(self, record, layout));
         let grant = match &due[..] {
-            [] | [_] => None,
+            [] => None,
+            [only] if only.bytes <= UNMEASURED_BYTES_MAX => None,
             [first, ..] => {
                 let most = due.iter().map(|layout| layout.bytes).sum::<u64>().min(STEP_BYTES_MAX);
-                room.take(self, home, (first.bytes, 2 * most)).await
+                let grant = room.take(self, home, (first.bytes, 2 * most)).await;
+                // An attempt would fill the drives, for clients too.
+                Some(grant.ok_or(Error::Full { set: home })?)
             }
         };
         // No space is reserved from clients, and the new record needs some too, so a step takes half of the room.
-        // Without room, the drives refuse the first part.
         let only =
             Selection::from_iter(first_that_fit(&due, grant.as_ref().map_or(0, |it| it.bytes / 2)));
         let rewriting = self.rewrite_version(Purpose::Recode(goal), home, version, &only);

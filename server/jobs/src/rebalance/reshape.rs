@@ -18,6 +18,7 @@ use basalt_store::error::Error;
 use basalt_store::minio::to_json;
 use basalt_store::placement::assignment::Assignment;
 use basalt_store::placement::assignment::control::Phase;
+use basalt_store::staging::space::reserve_bytes;
 use futures_util::future::LocalBoxFuture;
 use serde::{Deserialize, Serialize};
 
@@ -293,17 +294,31 @@ impl Rebalancer {
                 }
                 refusal.map_or(Ok(()), Err)?;
             }
-            self.change_reshape(&|plan| {
-                let mut plan = plan.ok_or(PoolError::NotReshaping)?.clone();
-                plan.old.original_bytes = original_bytes.unwrap_or(plan.old.original_bytes);
-                let phase = match plan.phase {
-                    ReshapePhase::Planned | ReshapePhase::Cancelled => ReshapePhase::Cancelled,
-                    ReshapePhase::Started | ReshapePhase::Reverting => ReshapePhase::Reverting,
-                    _ => return Err(PoolError::NotReshaping),
-                };
-                Ok(Reshape { phase, ..plan })
-            })
-            .await
+            let plan = self
+                .change_reshape(&|plan| {
+                    let mut plan = plan.ok_or(PoolError::NotReshaping)?.clone();
+                    plan.old.original_bytes = original_bytes.unwrap_or(plan.old.original_bytes);
+                    let phase = match plan.phase {
+                        ReshapePhase::Planned | ReshapePhase::Cancelled => ReshapePhase::Cancelled,
+                        ReshapePhase::Started | ReshapePhase::Reverting => ReshapePhase::Reverting,
+                        _ => return Err(PoolError::NotReshaping),
+                    };
+                    Ok(Reshape { phase, ..plan })
+                })
+                .await?;
+            if plan.phase == ReshapePhase::Reverting
+                && self.store.sets().formed_count() >= plan.new.sets.end
+            {
+                // The old pool may close until the assignment has changed too.
+                let advanced = self.advance_reshape(plan.id).await;
+                let now = self.store.registers().current_assignment().await?;
+                if now.is_closed(SetIndex(plan.old.sets.start)) {
+                    self.advance_reshape(plan.id).await?;
+                    return Err(PoolError::TooLate);
+                }
+                advanced?;
+            }
+            Ok(plan)
         })
     }
 
@@ -339,6 +354,10 @@ impl Rebalancer {
         }
         self.reshaping(&plan, now, &spaces)?;
         let largest = self.largest_payload(plan.old.sets.clone()).await?;
+        // What clients leave free suffices for a smaller one.
+        if largest.shard_bytes <= reserve_bytes(plan.new.drive_bytes, 1) {
+            return Ok(spaces);
+        }
         let original_bytes = largest.original_bytes(plan.new.drive_bytes);
         plan.new.original_bytes = plan.new.original_bytes.max(original_bytes);
         let spaces = self.spaces_after(&plan).await?;

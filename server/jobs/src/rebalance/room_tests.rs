@@ -1,14 +1,17 @@
-//! Moves an object for a reshape whose destination has room for only some of its versions.
+//! Moves objects to a destination that has room for only some of their versions or payloads.
 
 use basalt_config::topology::reshape::{LayoutChange, PoolDrives};
 use basalt_engine::record::PAYLOADS_INLINE_MAX;
 use basalt_engine::seam::Clock;
-use basalt_engine::units::SetIndex;
+use basalt_engine::units::{BlockCount, SetIndex};
 use basalt_store::testing::{free_orphans, settle_all};
-use basalt_store::{NewUpload, Store, VersionName};
+use basalt_store::{BytesSource, Error, NewUpload, Store, VersionName};
 use bytes::Bytes;
+use futures_util::future::join;
 
-use super::decommission_tests::{BUCKET, LENGTH, begin_upload, complete, get, keys_on, put, run};
+use super::decommission_tests::{
+    BUCKET, LENGTH, begin_upload, complete, get, keys_on, put, request, run,
+};
 use super::reshape::{Reshape, ReshapePhase, ReshapeSide};
 use crate::{Jobs, MoveStart};
 
@@ -122,5 +125,25 @@ fn the_parts_of_an_upload_that_is_completed_after_its_move_need_room() {
         assert_eq!(object.record.payload(0).set, NEW.0, "the manifest is on the new set");
         let needed = store.for_records().rebalancer().bytes_to_move(NEW, &object.key).await;
         assert_eq!(needed, Ok(bytes.len() as u64));
+    });
+}
+
+#[test]
+fn a_large_payload_is_not_left_on_a_leaving_set_without_room_for_its_copy() {
+    run(3, 2, BlockCount(1 << 14), async |store, _| {
+        let key = keys_on(&store, OLD.0).next().unwrap();
+        let write = async |bytes: usize| {
+            let mut body = BytesSource::new(vec![1; bytes].into());
+            Box::pin(store.objects().put(request(&key, bytes), &mut body)).await.map(drop)
+        };
+        let start = async {
+            store.runtime().sleep(std::time::Duration::from_millis(20)).await;
+            store.for_records().rebalancer().start_decommission(0..1).await.unwrap();
+        };
+        assert_eq!(join(write(60 << 20), start).await.0, Err(Error::Full { set: OLD }));
+
+        write(20 << 20).await.unwrap();
+        let object = store.objects().object(BUCKET, &key, None, false).await.unwrap();
+        assert_eq!(object.record.payload(0).set, NEW.0);
     });
 }

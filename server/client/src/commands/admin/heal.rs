@@ -111,7 +111,8 @@ impl Heal {
         session.output.success(fields, text);
         if self.update_parity && objects_failed > 0 {
             let cause = format!("{objects_failed} of {objects} objects keep their parity");
-            return Err(Error::new(cause, "bring all drives online, and run the command again"));
+            let remedy = "bring all drives online or add space, as each object's line says, and run the command again";
+            return Err(Error::new(cause, remedy));
         }
         if objects_degraded > 0 && !self.dry_run {
             let cause = format!("{objects_degraded} of {objects} objects still lack shards");
