@@ -91,7 +91,7 @@ impl Stager {
             let set = SetIndex(layout.set);
             let space = self.space(set).await;
             let is_short = space.is_some_and(|space| space.above(1) < layout.shard_bytes());
-            // The reserve would not cover its copy, so it must not have to move.
+            // The reserve is too small for a later copy of this payload, so it goes to a set that stays.
             let is_immovable = self.is_leaving(&layout)
                 && space.is_some_and(|space| space.reserve < layout.shard_bytes());
             if (is_short || is_immovable) && !layout.is_co_staged() {

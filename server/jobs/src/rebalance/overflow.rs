@@ -163,7 +163,7 @@ impl Rebalancer {
         }
         let (home, is_leaving) = (assignment.set(partition), assignment.is_leaving(set));
         let routed = self.store.with_scope(KeyScope::Request { partition, home }).rebalancer();
-        // A copy's internal upload could not be told from those of the conversion.
+        // A copy's internal upload would look the same as those of the conversion.
         let may_return = !self.store.minio().may_have_keys()
             && !assignment.is_paused()
             && !assignment.is_leaving(home)
@@ -173,7 +173,7 @@ impl Rebalancer {
         for one in old {
             let is_listed = routed.is_listed(home, one, &mut listed).await?;
             // No record of its own keeps a part on the set to which its object has moved. While a key
-            // returns, its record also tells an original from a copy.
+            // returns, its record also distinguishes an original from a copy.
             let can_return = home != set
                 || one.owner.space() == Keyspace::Objects && assignment.decommission().is_none();
             let moves = may_return && can_return && (is_listed || is_leaving);

@@ -189,8 +189,8 @@ impl Rebalancer {
         Ok(outcomes)
     }
 
-    /// Whether `source` may keep payloads as overflow. Their internal uploads could not be told from those of a
-    /// conversion.
+    /// Whether `source` may keep payloads as overflow. Not during a conversion from MinIO, whose internal
+    /// uploads look the same as theirs.
     fn may_keep(&self, source: SetIndex) -> bool {
         !self.store.registers().assignment_cache().known().is_leaving(source)
             && !self.store.minio().may_have_keys()
