@@ -147,13 +147,6 @@ if has_conda; then
   once openjdk-25 conda openjdk=25.0.2
 fi
 
-# The step `aarch64` needs Rust's standard library for that target. conda-forge's comes with the
-# compiler that built it; --no-deps leaves out a second C toolchain.
-arm=aarch64-unknown-linux-gnu rust=1.94.0
-if [ ! -d "$(rustc --print target-libdir --target $arm)" ]; then
-  if has_conda; then
-    once rust-aarch64 conda --no-deps "rust=$rust" "rust-std-$(rustc --print host-tuple)=$rust" "rust-std-$arm=$rust"
-  else
-    rustup target add $arm
-  fi
-fi
+# The step `aarch64` needs Rust's standard library for that target.
+arm=aarch64-unknown-linux-gnu
+[ -d "$(rustc --print target-libdir --target $arm)" ] || rustup target add $arm

@@ -1,6 +1,6 @@
 //! The command that runs the tests of `engine/kernels` under qemu-user, and what it needs.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
@@ -10,19 +10,12 @@ const TARGET: &str = "aarch64-unknown-linux-gnu";
 const LINKER: &str = "aarch64-linux-gnu-gcc";
 const EMULATOR: &str = "qemu-aarch64";
 
-/// `install.sh` provides another compiler on machines where rustup may be unable to add the target.
-fn compiler() -> PathBuf {
-    let installed = command::target().join("toolchains/rust-aarch64/bin/rustc");
-    if installed.is_file() { installed } else { "rustc".into() }
-}
-
 pub(super) fn tests() -> Command {
     let mut cargo = command::cargo();
     cargo.args(["test", "--release", "-p", "basalt-kernels", "--target", TARGET]);
-    // The other compiler may be older, and must not replace what the other steps have built.
-    cargo.arg("--ignore-rust-version").arg("--target-dir").arg(command::target().join("aarch64"));
+    // In its own folder, the step does not wait for the builds of others.
+    cargo.arg("--target-dir").arg(command::target().join("aarch64"));
     cargo.args(["--", "codec::", "checksum::", "md5::"]);
-    cargo.env("RUSTC", compiler());
     cargo.env("CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER", LINKER);
     let runner = format!("{EMULATOR} -cpu neoverse-n1 -L /usr/aarch64-linux-gnu");
     cargo.env("CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_RUNNER", runner);
@@ -34,7 +27,7 @@ pub(super) fn missing() -> Option<String> {
     if [EMULATOR, LINKER].iter().any(|program| command::find_program(program).is_none()) {
         return Some("Install qemu-user, gcc-aarch64-linux-gnu and libc6-dev-arm64-cross.".into());
     }
-    let mut rustc = Command::new(compiler());
+    let mut rustc = Command::new("rustc");
     rustc.args(["--print", "target-libdir", "--target", TARGET]);
     let has_library = command::output(&mut rustc, Duration::from_secs(60))
         .is_ok_and(|path| Path::new(String::from_utf8_lossy(&path).trim()).is_dir());
