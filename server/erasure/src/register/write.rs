@@ -4,7 +4,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::generation::{is_bridge, is_end};
+use basalt_engine::generation::{has_expired, is_bridge, is_end};
 use basalt_engine::record::{Fields, Kind, Layout, PayloadForm, Record};
 use basalt_engine::request::SmallShard;
 use basalt_engine::seam::{Clock, Spawn};
@@ -225,7 +225,15 @@ impl Registers {
     async fn write_to_end(&self, set: SetIndex, write: Write) -> Result<Option<Head>> {
         let mut uncommitted = write.uncommitted();
         let Write { key, record, copy, condition, mut before, removes, next_slot_only, .. } = write;
-        let slot = before.next_slot(&key);
+        let (slot, base, generation) =
+            (before.next_slot(&key), before.certificate(), before.found.generation);
+        // A key that was purged here and has moved back continues in the same slot.
+        let needs_same_head = write.ends_forwarding || record.kind() == Kind::Moved;
+        let has_lost_slot = |read: &KeyRead| {
+            let is_same_head =
+                read.certificate() == base && !has_expired(generation, read.found.generation);
+            next_slot_only && read.next_slot(&key) != slot || needs_same_head && !is_same_head
+        };
         let is_old = before.at.is_some_and(|at| self.runtime().now().since(at) > READ_LASTS);
         let mut turn = self.turn(set, &key);
         // A write that depends on one record is retried by its caller, which may have the turn.
@@ -234,7 +242,7 @@ impl Registers {
             before = Box::pin(turn.wait(before.slot())).await?;
         } else if before.is_elsewhere || is_old {
             before = self.read_key(set, &key).await?;
-            if next_slot_only && before.next_slot(&key) != slot {
+            if has_lost_slot(&before) {
                 return Err(Error::Busy);
             }
         }
@@ -301,7 +309,7 @@ impl Registers {
                     maps += 1;
                     self.recover_from(set, &key, ended, &mut has_waited).await?;
                     let read = self.read_key(set, &key).await?;
-                    if next_slot_only && read.next_slot(&key) != slot {
+                    if has_lost_slot(&read) {
                         return Err(Error::Busy);
                     }
                     found = read.found;
