@@ -104,7 +104,7 @@ pub use rebuild::{KeyRange, LostRanges, Peers, RebuildReport};
 pub use salvage::SalvageProgress;
 pub use scan::Selection;
 pub use scrub::{CorruptShard, ScrubOutcome, ScrubRate};
-pub use staging::{SHARD_BLOCKS_MAX, SPOOL_KEY_NAME, STAGING_RENEWAL};
+pub use staging::{PROBE_KEY_NAME, SHARD_BLOCKS_MAX, SPOOL_KEY_NAME, STAGING_RENEWAL};
 
 /// How often a closing drive checks whether its I/O and background jobs have finished.
 const CLOSE_POLL: Duration = Duration::from_millis(5);

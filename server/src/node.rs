@@ -75,6 +75,7 @@ use basalt_s3::stats;
 use basalt_settings::DynamicConfig;
 use basalt_store::payload::long_reads::LongReads;
 use basalt_store::payload::sharing::SharedReads;
+use basalt_store::sets::client_impact::ClientActivity;
 use basalt_store::shared_memory::SharedMemory;
 use basalt_store::staging::long_writes::LongWrites;
 use basalt_store::warnings::Warnings;
@@ -245,6 +246,7 @@ pub fn run(
     let shared = Arc::new(Shared {
         locked_secrets: Arc::default(),
         warnings,
+        client_activity: ClientActivity::default(),
         long_writes: LongWrites::default(),
         long_reads: LongReads::default(),
         clock: OnceLock::new(),
@@ -314,6 +316,7 @@ struct Shared {
     /// How many stored secrets this node cannot decrypt.
     locked_secrets: Arc<std::sync::atomic::AtomicUsize>,
     warnings: Warnings,
+    client_activity: ClientActivity,
     long_writes: LongWrites,
     long_reads: LongReads,
     clock: OnceLock<NodeClock>,
@@ -439,6 +442,7 @@ async fn core_main(runtime: CoreRuntime, shared: Arc<Shared>) {
     let store = Store::new(mailbox.clone(), runtime.clone(), deployment);
     store.sets().start_with_pending(shared.plan.pending_sets);
     store.sets().share_warnings(shared.warnings.clone());
+    store.sets().share_client_activity(shared.client_activity.clone());
     store.stager().share_long_writes(shared.long_writes.clone());
     store.payload_io().share_long_reads(shared.long_reads.clone());
     store.set_shared_memory(shared.config.shared_memory.clone());

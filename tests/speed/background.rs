@@ -1,6 +1,7 @@
 //! Healing and decommissioning use most of the limiting drive, and delay clients by milliseconds.
 
 use std::num::NonZero;
+use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::seam::Clock;
@@ -158,10 +159,7 @@ fn a_replaced_drive_heals_objects_of_many_runs() {
 fn drive_workers_limits_healing() {
     let Measured { rate, .. } = replace_drive(Traffic::Small, async |cluster| {
         fill(cluster, 40, OBJECT_BYTES).await;
-        let nodes = cluster.shared.serving();
-        for store in nodes.iter().flat_map(|node| &node.stores) {
-            store.payload_io().set_drive_workers(NonZero::new(2));
-        }
+        set_drive_workers(cluster, NonZero::new(2));
     });
     println!("healing with two workers: {:.1} GB/s", rate / 1e9);
     assert!(rate < DRIVE.write as f64 / 4.0);
@@ -185,21 +183,63 @@ fn a_returned_node_catches_up() {
     check_healing("catching up", catch_up);
 }
 
-fn decommission(traffic: Traffic) -> Measured {
-    let (staged, setting) =
-        Staged::counted_in(Setting { split: Some((SetIndex(1), 4)), ..setting(8) });
+/// For each byte on its drives, the new pool receives 7/8 as shards and 3/8 as data to encode.
+const MOVE_LIMIT: u64 = 4 * LINK_BYTES_PER_SECOND * 8 / 10;
+
+fn with_two_pools() -> (Rc<Staged>, Setting) {
+    Staged::counted_in(Setting { split: Some((SetIndex(1), 4)), ..setting(8) })
+}
+
+fn set_drive_workers(cluster: &ScriptedCluster, workers: Option<NonZero<usize>>) {
+    for store in cluster.shared.serving().iter().flat_map(|node| &node.stores) {
+        store.payload_io().set_drive_workers(workers);
+    }
+}
+
+fn decommission(traffic: Traffic, workers: Option<NonZero<usize>>) -> Measured {
+    let (staged, setting) = with_two_pools();
     hardware::run(setting, async move |cluster| {
         fill(cluster, 3 * OBJECTS, OBJECT_BYTES).await;
         let (bytes, usual) = (staged.on_set(0), usual_latencies(cluster, traffic).await);
+        set_drive_workers(cluster, workers);
         cluster.store().rebalancer().start_decommission(0..1).await.unwrap();
         measure(cluster, (traffic, usual), bytes, || staged.on_set(1)).await
     })
 }
 
 #[test]
-fn a_pool_is_decommissioned() {
-    // For each byte on its drives, the new pool receives 7/8 as shards and 3/8 as data to encode.
-    let (work, limit) = ("decommissioning, with parity", 4 * LINK_BYTES_PER_SECOND * 8 / 10);
-    assert!((0.7..1.05).contains(&report(work, &decommission(Traffic::Small), limit)));
-    report(work, &decommission(Traffic::Mixed), limit);
+fn a_pool_without_clients_is_decommissioned_at_the_speed_of_its_links() {
+    let (staged, setting) = with_two_pools();
+    let rate = hardware::run(setting, async move |cluster| {
+        fill(cluster, 3 * OBJECTS, OBJECT_BYTES).await;
+        // The nodes stop counting these uploads as active clients.
+        cluster.pass(61_000 * MS).await;
+        let (tenth, done) = (staged.on_set(0) / 10, || staged.on_set(1));
+        let before = done();
+        cluster.store().rebalancer().start_decommission(0..1).await.unwrap();
+        time_until(cluster, before + tenth, done).await;
+        8.0 * tenth as f64 / time_until(cluster, before + 9 * tenth, done).await.as_secs_f64()
+    });
+    let share = rate / MOVE_LIMIT as f64;
+    println!("decommissioning without clients: {:.1} GB/s, {share:.2} of the limit", rate / 1e9);
+    assert!((0.7..1.05).contains(&share));
+}
+
+#[test]
+fn a_decommission_with_a_fixed_budget_keeps_its_speed_beside_clients() {
+    let (work, workers) = ("decommissioning with 12 workers", NonZero::new(12));
+    let measured = decommission(Traffic::Small, workers);
+    assert!((0.7..1.05).contains(&report(work, &measured, MOVE_LIMIT)));
+    report(work, &decommission(Traffic::Mixed, workers), MOVE_LIMIT);
+}
+
+#[test]
+fn a_decommission_at_most_doubles_the_latency_of_mixed_clients() {
+    for traffic in [Traffic::Mixed, Traffic::Small] {
+        let measured = decommission(traffic, None);
+        assert!(report("decommissioning", &measured, MOVE_LIMIT) >= 0.1);
+        if traffic == Traffic::Mixed {
+            assert!(measured.p99.iter().all(|[usual, during]| *during <= 2 * *usual));
+        }
+    }
 }

@@ -143,6 +143,9 @@ impl Client {
         let core = self.prng.index(node.cores.len());
         let start = self.runtime.now();
         let (sender, receiver) = oneshot::channel();
+        if self.shared.options.moves_yield {
+            node.stores[core].sets().note_client_request();
+        }
         let future = request(node.stores[core].clone());
         node.cores[core].spawn(async move {
             // The client may have stopped waiting.

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use basalt_cluster::job_router;
 use basalt_engine::seam::Spawn;
 use basalt_net::node::NodeIndex;
-use basalt_net::wire::message::call::CallAnswer;
+use basalt_net::wire::message::call::{Call, CallAnswer};
 use basalt_store::payload::delegation::{Job, JobTransport};
 use futures_channel::oneshot;
 use futures_util::future::LocalBoxFuture;
@@ -34,16 +34,21 @@ impl JobTransport for SimJobs {
         node: Option<NodeIndex>,
         job: Job,
     ) -> LocalBoxFuture<'static, Option<CallAnswer>> {
+        if let Some(node) = node {
+            return self.call(node, job.into_call());
+        }
+        let Self { machine, here, .. } = self.clone();
+        Box::pin(async move {
+            Some(run(&machine, here, &machine.wires.fleet.process(here)?, job).await)
+        })
+    }
+
+    fn call(&self, node: NodeIndex, call: Call) -> LocalBoxFuture<'static, Option<CallAnswer>> {
         let Self { machine, here, peers } = self.clone();
         Box::pin(async move {
-            match (node, peers) {
-                (None, _) => {
-                    Some(run(&machine, here, &machine.wires.fleet.process(here)?, job).await)
-                }
-                (Some(node), Some(peers)) => peers.call(node, &job.into_call()).await,
-                (Some(node), None) => {
-                    call_over_model(&machine, (here, node.0.into()), job.into_call()).await
-                }
+            match peers {
+                Some(peers) => peers.call(node, &call).await,
+                None => call_over_model(&machine, (here, node.0.into()), call).await,
             }
         })
     }

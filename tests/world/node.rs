@@ -31,6 +31,7 @@ use basalt_net::view::View;
 use basalt_net::wire::handshake::{ChannelKind, topology_hash};
 use basalt_store::payload::long_reads::LongReads;
 use basalt_store::payload::sharing::SharedReads;
+use basalt_store::sets::client_impact::ClientActivity;
 use basalt_store::shared_memory::SharedMemory;
 use basalt_store::staging::long_writes::LongWrites;
 use basalt_store::{ClassParity, Deployment, Store, compression};
@@ -264,6 +265,7 @@ impl Node {
             admitted_bytes_max: machine.admitted_bytes_max,
         };
         let (long_writes, long_reads) = (LongWrites::default(), LongReads::default());
+        let client_activity = ClientActivity::default();
         let reach = process.reach.clone();
         let shared_reads = SharedReads::new(&SharedMemory::new(4 * machine.admitted_bytes_max));
         let store = |(index, core): (usize, &SimRuntime)| {
@@ -290,6 +292,7 @@ impl Node {
                 store.payload_io().yield_to_peers(peers.reachability().reply_backlog().clone());
                 local_changes::start(&store, peers, index == 0);
             }
+            store.sets().share_client_activity(client_activity.clone());
             store.stager().share_long_writes(long_writes.clone());
             store.payload_io().share_long_reads(long_reads.clone());
             store.payload_io().set_job_transport(jobs);

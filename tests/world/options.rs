@@ -218,6 +218,7 @@ fn draw_workload(prng: &mut Prng) -> Workload {
         is_compressible: false,
         reduced_redundancy: prng.coin(),
         upload_expiry: None,
+        moves_yield: prng.clone().coin(),
         weights,
     }
 }

@@ -322,6 +322,7 @@ pub async fn put_on(
     key: &str,
     bytes: usize,
 ) -> basalt_store::Result<Written> {
+    store.sets().note_client_request();
     let put = Put {
         bucket: bucket.to_owned(),
         key: Bytes::copy_from_slice(key.as_bytes()),

@@ -22,6 +22,7 @@ use basalt_net::view::{View, Views};
 use basalt_net::wire::handshake::ChannelKind;
 use basalt_net::wire::message::{Call, CallAnswer, PoolState, PositionReport};
 use basalt_store::payload::delegation::Job;
+use basalt_store::sets::client_impact::CLIENTS_REPORT;
 use futures_channel::oneshot;
 use futures_util::future::LocalBoxFuture;
 
@@ -214,6 +215,10 @@ pub async fn carry_out(
                 Some(stores) => peer_check::report_writes(stores[0].clone(), name).await,
                 None => super::monitor::describe(process),
             })
+        }
+        Call::Report { name } if name == CLIENTS_REPORT => {
+            let store = process.stores.get().map(|stores| &stores[0]);
+            Ok(store.map_or(CallAnswer::Refused(String::new()), |it| it.sets().report_clients()))
         }
         Call::Positions
         | Call::Report { .. }

@@ -4,6 +4,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use super::staging::is_probe;
 use super::{Drive, State};
 use crate::checksum::extent_blocks;
 use crate::error::{Error, Result};
@@ -32,7 +33,7 @@ pub(super) fn is_full(reply: &Reply) -> bool {
 }
 
 impl Demand {
-    /// The space that `request` needs. `None` for a request that even a full drive accepts.
+    /// The space that `request` needs. `None` for a request that never waits for space.
     pub(super) fn of(request: &Request) -> Option<Self> {
         let bytes = match request {
             Request::StageOpen { length_blocks, .. } => {
@@ -44,6 +45,8 @@ impl Demand {
                 let data_blocks = buffer.length_blocks().0.saturating_sub(1);
                 return Some(Self::Runs { data_blocks });
             }
+            // A probe is not worth a compaction, or the snapshot of a backup.
+            Request::StageSmall { key, .. } if is_probe(key) => return None,
             Request::StageSmall { shard, .. } => shard.bytes.len(),
             Request::Accept { key, record, copy, fresh: true, .. }
                 if record.kind() == Kind::Data && key.space() != Keyspace::System =>

@@ -57,6 +57,13 @@ const MOVABLE_AFTER: Duration = Duration::from_secs(1);
 /// No record is ever written under this key.
 pub const SPOOL_KEY_NAME: &[u8] = b"spool";
 
+/// The same for the writes by which a move measures latency.
+pub const PROBE_KEY_NAME: &[u8] = b"probe";
+
+pub(super) fn is_probe(key: &Key) -> bool {
+    key.space() == Keyspace::System && key.name() == PROBE_KEY_NAME
+}
+
 fn is_spool(key: &Key) -> bool {
     key.space() == Keyspace::System && key.name() == SPOOL_KEY_NAME
 }

@@ -10,7 +10,7 @@ use basalt_engine::runtime::{CoreId, CoreRuntime};
 use basalt_engine::seam::Spawn;
 use basalt_jobs::Jobs;
 use basalt_net::node::NodeIndex;
-use basalt_net::wire::message::call::CallAnswer;
+use basalt_net::wire::message::call::{Call, CallAnswer};
 use basalt_store::Store;
 use basalt_store::payload::delegation::{Job, JobTransport};
 use futures_channel::oneshot;
@@ -137,9 +137,14 @@ impl JobTransport for JobRouter {
         job: Job,
     ) -> LocalBoxFuture<'static, Option<CallAnswer>> {
         let state = Rc::clone(&self.0);
-        Box::pin(async move {
-            let Some(node) = node else { return state.run_here(job).await };
-            state.peers.as_ref()?.call(node, &job.into_call()).await
-        })
+        match node {
+            Some(node) => self.call(node, job.into_call()),
+            None => Box::pin(async move { state.run_here(job).await }),
+        }
+    }
+
+    fn call(&self, node: NodeIndex, call: Call) -> LocalBoxFuture<'static, Option<CallAnswer>> {
+        let state = Rc::clone(&self.0);
+        Box::pin(async move { state.peers.as_ref()?.call(node, &call).await })
     }
 }

@@ -28,6 +28,7 @@ mod added;
 mod broadcast;
 mod certify;
 pub mod changes;
+pub mod client_impact;
 mod copy_record;
 mod feature;
 pub mod full_drives;
@@ -96,6 +97,7 @@ struct SetsState {
     oldest_peer_version: RefCell<upgrade::OldestPeerVersion>,
     changes: RefCell<Option<basalt_net::changes::Changes>>,
     warnings: RefCell<Warnings>,
+    client_activity: RefCell<client_impact::ClientActivity>,
     /// The latest membership of the cluster records that this core has learned.
     record_members: Cell<Members>,
     has_several_pools: bool,
@@ -142,6 +144,7 @@ impl ErasureSets {
             oldest_peer_version: RefCell::new(Box::new(|| None)),
             changes: RefCell::default(),
             warnings: RefCell::default(),
+            client_activity: RefCell::default(),
             record_members: Cell::new(Members::LEGACY),
             has_several_pools: deployment.has_several_pools,
             removed: Cell::new(deployment.removed),

@@ -103,6 +103,7 @@ struct CoreState {
     table_files: RefCell<Option<Weak<dyn TableFiles>>>,
     /// Counts the objects that this core is moving for others.
     moves: OnceCell<Admission>,
+    move_budgets: rebalance::budget::MoveBudgets,
     status_writes: replication::backlog::StatusWrites,
 }
 

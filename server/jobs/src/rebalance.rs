@@ -4,6 +4,7 @@
 use basalt_store::Store;
 
 mod arrivals;
+pub(crate) mod budget;
 mod closing;
 pub(crate) mod commands;
 #[cfg(test)]
@@ -30,6 +31,7 @@ mod room;
 mod room_tests;
 mod space;
 mod versions;
+mod window;
 
 #[cfg(test)]
 mod tests;

@@ -5,6 +5,7 @@ use basalt_admin::status::{offline_drives, sessions, traffic};
 use basalt_cluster::format::command_line::Paths;
 use basalt_store::Store;
 use basalt_store::payload::delegation::Job;
+use basalt_store::sets::client_impact::CLIENTS_REPORT;
 use serde_json::json;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -147,6 +148,9 @@ impl Service for RunningPeerService {
             }
             Call::Report { name } if name.starts_with(peer_check::WRITES_REPORT) => {
                 peer_check::report_writes(self.store.clone(), name).boxed_local()
+            }
+            Call::Report { name } if name == CLIENTS_REPORT => {
+                std::future::ready(self.store.sets().report_clients()).boxed_local()
             }
             Call::Report { name } if name == drive_control::LEAVING_REPORT => {
                 std::future::ready(CallAnswer::Report(drive_control::report_leaving()))

@@ -106,7 +106,7 @@ impl Lister {
                 break;
             }
             let lookups = found.iter().filter_map(|(source, entry)| match entry {
-                ConfirmedEntry::Forwarded(key) => {
+                ConfirmedEntry::Forwarded(key, _) => {
                     Some(merge.source(*source).look_at(&registers, key))
                 }
                 ConfirmedEntry::Live(..) | ConfirmedEntry::Group(_) => None,
@@ -114,7 +114,7 @@ impl Lister {
             let heads = stream::iter(lookups).buffered(LOOKUPS_IN_FLIGHT);
             let mut heads: VecDeque<_> = heads.try_collect().await?;
             entries.extend(found.into_iter().filter_map(|(_, entry)| match entry {
-                ConfirmedEntry::Forwarded(key) => {
+                ConfirmedEntry::Forwarded(key, _) => {
                     let (slot, record) = heads.pop_front().expect("the key was looked up")?;
                     Some(ConfirmedEntry::Live(key, slot, record).listed())
                 }

@@ -133,6 +133,7 @@ impl Store {
     /// Fails if the drives are so overloaded that it would wait too long.
     pub async fn admit(&self, bucket: &str, key: Option<&[u8]>) -> crate::Result<()> {
         let sets = self.sets();
+        sets.note_client_request();
         // Placing the key costs a hash, which no request should pay unless it may have to wait.
         if sets.has_room_everywhere() {
             return Ok(());

@@ -60,6 +60,8 @@ pub struct Workload {
     pub reduced_redundancy: bool,
     /// The idle time after which nodes abort uploads. If it is set, clients abandon some uploads.
     pub upload_expiry: Option<UploadExpiry>,
+    /// Whether the nodes notice the clients. Otherwise a move uses its whole budget beside them.
+    pub moves_yield: bool,
     /// The relative frequency of each kind of operation.
     pub weights: Weights,
 }
@@ -79,6 +81,7 @@ impl Workload {
             is_compressible: false,
             reduced_redundancy: false,
             upload_expiry: None,
+            moves_yield: true,
             weights: Weights::default(),
         }
     }

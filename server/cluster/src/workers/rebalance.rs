@@ -314,6 +314,7 @@ impl SetRebalancer {
         match rebalancer.begin_move_from(set).await? {
             MoveStart::NothingLeft => {}
             MoveStart::Begun => return self.open_moves(false).await.map(|()| Activity::Busy),
+            MoveStart::CatchingUp => return Ok(Activity::Busy),
             MoveStart::Again => return Ok(Activity::Waiting),
             MoveStart::AwaitsRoom(_) if followed.has_advanced() => return Ok(Activity::Waiting),
             MoveStart::AwaitsRoom(to) => {

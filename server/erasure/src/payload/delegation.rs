@@ -20,10 +20,11 @@ use basalt_net::node::NodeIndex;
 use basalt_net::wire::message::call::{Call, CallAnswer, RebuildJob};
 use futures_channel::oneshot;
 use futures_util::FutureExt;
-use futures_util::future::{LocalBoxFuture, Shared};
+use futures_util::future::{LocalBoxFuture, Shared, join_all};
 
 use super::rebuild::rebuild_shards;
 use super::{HEALING_BUFFERS_MIN, PayloadIo};
+use crate::sets::client_impact::CLIENTS_REPORT;
 use crate::sets::query::STEP_DEADLINE;
 use crate::shared_memory::Account;
 
@@ -31,6 +32,7 @@ use crate::shared_memory::Account;
 const JOB_DEADLINE: Duration = Duration::from_secs(30);
 /// The same for a move, which may wait for others, plus a second for each MiB of the object.
 const MOVE_DEADLINE: Duration = Duration::from_secs(600);
+const REPORT_DEADLINE: Duration = Duration::from_secs(1);
 /// A node that did not run a job gets no other for this many times as long as the caller waited.
 const BACKOFF_FACTOR: u32 = 10;
 
@@ -74,6 +76,9 @@ pub trait JobTransport {
         node: Option<NodeIndex>,
         job: Job,
     ) -> LocalBoxFuture<'static, Option<CallAnswer>>;
+
+    /// Returns `None` if the node is unreachable.
+    fn call(&self, node: NodeIndex, call: Call) -> LocalBoxFuture<'static, Option<CallAnswer>>;
 }
 
 /// One core's state, as a sender of jobs and as their receiver.
@@ -136,6 +141,26 @@ impl PayloadIo {
         nodes.rotate_left(first.unwrap_or(0));
         let deadline = MOVE_DEADLINE + Duration::from_secs(bytes >> 20);
         self.delegate(nodes, Job::Move(object.clone()), deadline).await;
+    }
+
+    /// Whether any node that responds has had a client's request lately. A node of an earlier release
+    /// cannot say, and counts as having had one.
+    pub async fn has_active_clients(&self) -> bool {
+        if self.sets().node_has_clients() {
+            return true;
+        }
+        let Some(transport) = self.state.delegation.transport.get() else { return false };
+        let nodes = self.sets().indexes().flat_map(|set| self.nodes_of(set)).flatten();
+        let ask = |node| {
+            let call = transport.call(node, Call::Report { name: CLIENTS_REPORT.to_owned() });
+            self.runtime().timeout(REPORT_DEADLINE, call)
+        };
+        let answers = join_all(BTreeSet::from_iter(nodes).into_iter().map(ask)).await;
+        answers
+            .into_iter()
+            .flatten()
+            .flatten()
+            .any(|it| it != CallAnswer::Report(false.to_string()))
     }
 
     /// The nodes that have drives of `set`. `None` is this one.

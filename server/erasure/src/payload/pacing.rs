@@ -2,7 +2,7 @@
 //! nodes. The limit keeps the drive busy and its queue short.
 //!
 //! Jobs that start together also read, send and write together. Drives and links then take turns to
-//! be idle, and clients wait behind each burst. As TCP does with its window, a [`Budget`] therefore
+//! be idle, and clients wait behind each burst. As TCP does with its window, [`Starts`] therefore
 //! spreads the starts over the time that a job takes.
 
 use std::cell::{Cell, RefCell};
@@ -40,54 +40,49 @@ pub(super) struct Pacing {
     healing: RefCell<BTreeMap<(SetIndex, DriveIndex, u64), Rc<Budget>>>,
 }
 
-/// The bytes that jobs may have in flight together.
-pub struct Budget {
+/// The bytes that healing may have in flight for a drive.
+struct Budget {
     admission: Admission,
-    clock: RuntimeHandle,
+    starts: Rc<Starts>,
+}
+
+/// Spaces the starts of jobs that share a budget.
+pub struct Starts {
     /// A moving average.
     job_time: Cell<Duration>,
-    next_start: Cell<Moment>,
+    next: Cell<Moment>,
 }
 
-/// A job's part of its budget, until this is dropped.
-pub struct Turn {
-    budget: Rc<Budget>,
+/// Times a job, which ends when this is dropped.
+pub struct Start {
+    starts: Rc<Starts>,
+    clock: RuntimeHandle,
     began: Moment,
-    _room: Permit,
 }
 
-impl Budget {
-    fn new(bytes: u64, clock: &RuntimeHandle) -> Rc<Self> {
-        Rc::new(Self {
-            admission: Admission::new(bytes),
-            clock: clock.clone(),
-            job_time: Cell::new(JOB_TIME_FIRST),
-            next_start: Cell::new(clock.now()),
-        })
+impl Default for Starts {
+    fn default() -> Self {
+        Self { job_time: Cell::new(JOB_TIME_FIRST), next: Cell::default() }
     }
+}
 
-    pub fn limit_bytes(&self) -> u64 {
-        self.admission.limit_bytes()
-    }
-
-    /// Waits until a job of `bytes` may start. One that exceeds the limit runs alone.
-    pub async fn admit(self: &Rc<Self>, bytes: u64) -> Turn {
-        let room = self.admission.admit_at_last(bytes).await;
-        let (now, share) = (self.clock.now(), (bytes as f64 / self.limit_bytes() as f64).min(1.0));
-        let due = self.next_start.get();
+impl Starts {
+    /// Waits until a job that takes this `share` of the budget may start.
+    pub async fn wait(self: &Rc<Self>, clock: &RuntimeHandle, share: f64) -> Start {
+        let (now, due) = (clock.now(), self.next.get());
         let due = if now.since(due) > TIMER_SLACK { now } else { due };
-        self.next_start.set(due.plus(self.job_time.get().mul_f64(SPREAD * share)));
+        self.next.set(due.plus(self.job_time.get().mul_f64(SPREAD * share.min(1.0))));
         if now < due {
-            self.clock.sleep(due.since(now)).await;
+            clock.sleep(due.since(now)).await;
         }
-        Turn { budget: Rc::clone(self), began: self.clock.now(), _room: room }
+        Start { starts: Rc::clone(self), clock: clock.clone(), began: clock.now() }
     }
 }
 
-impl Drop for Turn {
+impl Drop for Start {
     fn drop(&mut self) {
-        let took = self.budget.clock.now().since(self.began).min(JOB_TIME_MAX);
-        self.budget.job_time.update(|before| (7 * before + took) / 8);
+        let took = self.clock.now().since(self.began).min(JOB_TIME_MAX);
+        self.starts.job_time.update(|before| (7 * before + took) / 8);
     }
 }
 
@@ -108,27 +103,36 @@ impl PayloadIo {
         self.chosen_drive_workers().unwrap_or(WORKERS_DEFAULT)
     }
 
-    /// A new budget for one core that moves data from one set to others. The wider side counts. An object
+    /// The budget of one core that moves data from one set to others. The wider side counts. An object
     /// spends a fifth of its turn on its records.
-    pub fn budget_for_move(&self) -> Rc<Budget> {
+    pub fn move_budget_bytes(&self) -> u64 {
         let drives = self.sets().indexes().map(|set| self.sets().drive_count(set)).max();
         let workers = self.drive_workers() * drives.unwrap_or(1) * 5 / 4;
-        Budget::new(WORKER_BYTES * workers as u64, self.runtime())
+        WORKER_BYTES * workers as u64
     }
 
-    /// Waits until the budget of `drive` has room to rebuild its shard of `layout`.
-    pub(super) async fn admit_rebuild(&self, drive: DriveIndex, layout: &Layout) -> Turn {
+    /// Waits until the budget of `drive` has room to rebuild its shard of `layout`. A shard that exceeds the
+    /// budget is rebuilt alone.
+    pub(super) async fn admit_rebuild(
+        &self,
+        drive: DriveIndex,
+        layout: &Layout,
+    ) -> (Start, Permit) {
         let set = SetIndex(layout.set);
         let healers = self.healers_of(set, drive);
         // Several healers seldom all have work at once, so each gets a worker more than its share.
         let bytes = WORKER_BYTES * self.drive_workers() as u64 / healers
             + WORKER_BYTES * u64::from(healers > 1);
         let budget = {
-            let (mut budgets, new) =
-                (self.state.pacing.healing.borrow_mut(), || Budget::new(bytes, self.runtime()));
+            let mut budgets = self.state.pacing.healing.borrow_mut();
+            let new =
+                || Rc::new(Budget { admission: Admission::new(bytes), starts: Rc::default() });
             Rc::clone(budgets.entry((set, drive, healers)).or_insert_with(new))
         };
-        budget.admit(layout.shard_bytes().min(RUNS_IN_FLIGHT as u64 * WORKER_BYTES)).await
+        let job_bytes = layout.shard_bytes().min(RUNS_IN_FLIGHT as u64 * WORKER_BYTES);
+        let room = budget.admission.admit_at_last(job_bytes).await;
+        let share = job_bytes as f64 / budget.admission.limit_bytes() as f64;
+        (budget.starts.wait(self.runtime(), share).await, room)
     }
 
     /// One core fills a new drive. What a voting drive has missed is divided among the set's other nodes.

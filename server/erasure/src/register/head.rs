@@ -7,7 +7,7 @@ use std::time::Duration;
 use basalt_engine::generation;
 use basalt_engine::record::Record;
 use basalt_engine::request::{Certificate, SmallShard};
-use basalt_engine::seam::{Clock, Moment};
+use basalt_engine::seam::{Clock, Moment, Random};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Epoch, Key, SetIndex, Slot};
 use basalt_net::lookup::{FoundHead, Lookup, ShardRequests};
@@ -131,14 +131,35 @@ impl Registers {
         start: DriveIndex,
     ) -> Result<KeyRead> {
         if self.is_known_online(set) {
-            let mut read = self.read_head(set, key, start, false).await?;
+            let read = self.read_head(set, key, start, false).await?;
             if self.is_healthy(set) && self.assignment_cache().known().moves().is_empty() {
-                let all = DriveSet::all(self.sets().drive_count(set));
-                (read.answered, read.found.answered) = (all, all);
-                return Ok(read);
+                return Ok(self.as_if_all_answered(set, read));
             }
         }
         Box::pin(self.read_key_noting_drives(set, key)).await
+    }
+
+    /// Like [`Self::read_key_to_put`], but reads only this set's log and ignores moves.
+    pub async fn read_here_to_write(&self, set: SetIndex, key: &Key) -> Result<KeyRead> {
+        if self.is_known_online(set) {
+            let read = self.read_head_here(set, key, self.random_drive(set), false).await?;
+            if self.is_healthy(set) {
+                return Ok(self.as_if_all_answered(set, read));
+            }
+        }
+        let read = self.read_key_here(set, key).await;
+        self.note_online_drives(set, &read);
+        read
+    }
+
+    pub(super) fn random_drive(&self, set: SetIndex) -> DriveIndex {
+        DriveIndex((self.runtime().random_u64() % self.sets().drive_count(set) as u64) as u8)
+    }
+
+    fn as_if_all_answered(&self, set: SetIndex, mut read: KeyRead) -> KeyRead {
+        let all = DriveSet::all(self.sets().drive_count(set));
+        (read.answered, read.found.answered) = (all, all);
+        read
     }
 
     /// The drives on which a write of `key` can place a payload.
@@ -166,13 +187,17 @@ impl Registers {
             && self.is_healthy(set)
     }
 
-    /// As [`Self::read_key`], and notes for [`Self::is_known_online`] whether all drives replied.
     async fn read_key_noting_drives(&self, set: SetIndex, key: &Key) -> Result<KeyRead> {
-        let all = DriveSet::all(self.sets().drive_count(set));
         let read = self.read_key(set, key).await;
+        self.note_online_drives(set, &read);
+        read
+    }
+
+    /// Notes for [`Self::is_known_online`] whether all drives replied to `read`.
+    fn note_online_drives(&self, set: SetIndex, read: &Result<KeyRead>) {
+        let all = DriveSet::all(self.sets().drive_count(set));
         self.state.all_online_at[usize::from(set.0)]
             .set(read.as_ref().ok().filter(|read| read.answered == all).and_then(|read| read.at));
-        read
     }
 
     /// Reads a key until the location of its log is certain: this set or, if the key is absent

@@ -12,7 +12,7 @@
 use std::cell::RefCell;
 
 use basalt_engine::seam::Random;
-use basalt_engine::units::{DriveIndex, Key, Keyspace, OperationId, SetIndex};
+use basalt_engine::units::{Key, Keyspace, OperationId, SetIndex};
 use basalt_net::lookup::FoundHead;
 use basalt_net::reader::Head;
 use futures_util::future::{LocalBoxFuture, join_all};
@@ -98,9 +98,7 @@ impl Registers {
         copy: bool,
     ) -> Result<KeyRead> {
         let at_source = self.for_records();
-        let start = |set| {
-            DriveIndex((self.runtime().random_u64() % self.sets().drive_count(set) as u64) as u8)
-        };
+        let start = |set| self.random_drive(set);
         let from = source.from;
         let there = at_source.read_head_here(from, key, start(from), copy).await?;
         let home = source.home;
@@ -168,6 +166,33 @@ impl Registers {
             }
             Err(Error::Busy)
         })
+    }
+
+    /// Takes over a log that no other writer has touched since its move opened, with one read of each set.
+    /// Returns `false` in any other case, and the caller then needs [`Self::read_key`].
+    pub async fn forward_log(&self, one: &Move, key: &Key) -> Result<bool> {
+        if key.space() == Keyspace::Versions {
+            // Its object has to go first.
+            return Ok(false);
+        }
+        // The copy expires with the generation from before both reads, as in `take_over`.
+        let (then, generation) = (self.assignment().await?, self.sets().generation(one.to));
+        let at_source = self.for_records();
+        let there = at_source.read_here_to_write(one.from, key).await?;
+        let Some(head) = there.head().filter(|(_, record)| record.kind().is_live()) else {
+            return Ok(false);
+        };
+        let mut read = self.read_head_here(one.to, key, self.random_drive(one.to), false).await?;
+        let source = match self.absence(one.to, key, &read, &then).await? {
+            Absence::Elsewhere(source) if source.is_open && source.from == one.from => source,
+            _ => return Ok(false),
+        };
+        match at_source.end_log(&source, key, &there).await {
+            Err(Error::Busy | Error::Moved) => return Ok(false),
+            ended => ended?,
+        }
+        read.found.generation = read.found.generation.min(generation);
+        self.bring_over(one.to, key, head, &read).await.map(|()| true)
     }
 
     /// Moves a key's log to its new set if its partition is leaving `set`. Called before the key is

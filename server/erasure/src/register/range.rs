@@ -35,8 +35,8 @@ pub const LOOKUPS_IN_FLIGHT: usize = 32;
 pub enum ConfirmedEntry {
     /// A key with its head, or with its current version if the head only points to that.
     Live(Key, Slot, Record),
-    /// A key whose log continues on another set.
-    Forwarded(Key),
+    /// A key whose log continues on another set, with its forwarding record.
+    Forwarded(Key, Record),
     Group(Key),
 }
 
@@ -44,7 +44,7 @@ impl ConfirmedEntry {
     /// The key, or the common prefix.
     pub fn key(&self) -> &Key {
         match self {
-            Self::Live(key, ..) | Self::Forwarded(key) | Self::Group(key) => key,
+            Self::Live(key, ..) | Self::Forwarded(key, _) | Self::Group(key) => key,
         }
     }
 
@@ -52,7 +52,7 @@ impl ConfirmedEntry {
         match self {
             Self::Group(prefix) => Listed::CommonPrefix(prefix.name_bytes()),
             Self::Live(key, _, record) => Listed::Object(listed_object(key.name_bytes(), &record)),
-            Self::Forwarded(_) => unreachable!("it was looked up"),
+            Self::Forwarded(..) => unreachable!("it was looked up"),
         }
     }
 }
@@ -205,7 +205,7 @@ impl Range {
                 Some(ConfirmedEntry::Live(key, slot, record)) => {
                     return Ok(Some((key, slot, record)));
                 }
-                Some(ConfirmedEntry::Forwarded(key)) => {
+                Some(ConfirmedEntry::Forwarded(key, _)) => {
                     let head = self.look_at(registers, &key).await;
                     let head = or_skip((registers, self.skip_log.as_ref()), &key, head).await?;
                     if let Some((slot, record)) = head.flatten() {
@@ -225,7 +225,7 @@ impl Range {
             self.fill(registers).await?;
             match self.found.pop_front() {
                 Some(ConfirmedEntry::Live(key, _, record)) => return Ok(Some((key, record))),
-                Some(ConfirmedEntry::Forwarded(key)) => {
+                Some(ConfirmedEntry::Forwarded(key, _)) => {
                     let read = registers.for_records().read_key_here(self.set, &key).await;
                     let read = or_skip((registers, self.skip_log.as_ref()), &key, read).await?;
                     if let Some((_, record)) = read.as_ref().and_then(|read| read.head()) {
@@ -233,6 +233,18 @@ impl Range {
                     }
                 }
                 Some(ConfirmedEntry::Group(_)) => {}
+                None => return Ok(None),
+            }
+        }
+    }
+
+    /// The next key that its page lists with a forwarding record. That may have been replaced since.
+    pub async fn next_forwarded(&mut self, registers: &Registers) -> Result<Option<(Key, Record)>> {
+        loop {
+            self.fill(registers).await?;
+            match self.found.pop_front() {
+                Some(ConfirmedEntry::Forwarded(key, record)) => return Ok(Some((key, record))),
+                Some(ConfirmedEntry::Live(..) | ConfirmedEntry::Group(_)) => {}
                 None => return Ok(None),
             }
         }

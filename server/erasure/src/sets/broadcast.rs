@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use basalt_engine::record::{PayloadForm, Record};
 use basalt_engine::request::{Digest, Refusal, Reply, Request};
 use basalt_engine::seam::Clock;
 use basalt_engine::subset::DriveSet;
@@ -90,6 +91,20 @@ impl ErasureSets {
             }
         }
         digests
+    }
+
+    /// Whether every drive durably has the decided `record` and its shards, and nothing later in that key.
+    /// Never true for a manifest, because drives do not know its parts.
+    pub async fn is_complete_everywhere(&self, set: SetIndex, key: &Key, record: &Record) -> bool {
+        if record.form() == PayloadForm::Manifest {
+            return false;
+        }
+        let is_complete = |digest: &&Digest| {
+            digest.epoch == self.epoch(set)
+                && digest.newest().is_some_and(|it| it.operation() == record.operation())
+                && digest.slots.last().is_some_and(|slot| slot.has_shards)
+        };
+        self.digests(set, key).await.values().filter(is_complete).count() == self.drive_count(set)
     }
 
     pub fn all_drives(&self, set: SetIndex) -> Vec<DriveIndex> {

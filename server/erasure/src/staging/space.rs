@@ -41,6 +41,11 @@ pub fn reserve_bytes(capacity: u64, data_drives: u64) -> u64 {
         .clamp(capacity / MARGIN_DIVISOR, capacity / RESERVE_DIVISOR_MIN)
 }
 
+/// Whether the reserve has room to copy the largest part that S3 allows.
+pub fn reserve_covers_any_part(capacity: u64, data_drives: u64) -> bool {
+    reserve_bytes(capacity, data_drives) >= 2 * PART_BYTES_MAX / data_drives
+}
+
 /// In bytes on the fullest drive of a set.
 #[derive(Clone, Copy)]
 pub(super) struct Space {

@@ -398,3 +398,21 @@ fn a_core_that_starts_after_the_removal_queues_events() {
         assert_eq!(queue.read(found.remove(0)).await.unwrap().documents, ["event"]);
     });
 }
+
+#[test]
+fn an_empty_destination_catches_up_with_an_old_source_without_waiting() {
+    let world = TestStore::grown(1);
+    let store = world.store.for_records();
+    world.simulation.block_on(&world.runtime, async move {
+        let (from, rebalancer) = (SetIndex(0), store.rebalancer());
+        store.sets().learn_supported_level(basalt_engine::level::FeatureLevel::NEWEST);
+        for _ in 0..20 {
+            store.purger().advance_generation(from, store.sets().epoch(from)).await.unwrap();
+        }
+        rebalancer.start_decommission(0..2).await.unwrap();
+        for _ in 0..20 {
+            assert_eq!(rebalancer.begin_move_from(from).await, Ok(MoveStart::CatchingUp));
+        }
+        assert_eq!(rebalancer.begin_move_from(from).await, Ok(MoveStart::Begun));
+    });
+}

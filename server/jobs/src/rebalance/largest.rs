@@ -11,11 +11,12 @@ use basalt_store::error::Result;
 use basalt_store::format::overflow::{self, Overflow};
 use basalt_store::register::range::Range as KeyRange;
 use basalt_store::register::skipped::SkippedItems;
+use basalt_store::staging::space::reserve_covers_any_part;
 
 use super::Rebalancer;
 use super::payloads::JOB;
 
-/// On drives with more keys than that, the reserve covers the largest part that S3 allows.
+/// The search is cut short only on drives whose reserve covers the largest part that S3 allows.
 const SEARCH_TIME: Duration = Duration::from_secs(10);
 /// The second drive in a directory takes at most this part of it for its journal and index, as a divisor.
 const OVERHEAD_DIVISOR: u64 = 16;
@@ -53,7 +54,10 @@ impl Rebalancer {
             }
             Result::Ok(())
         };
-        let ended = self.store.runtime().timeout(SEARCH_TIME, Box::pin(searching)).await;
+        let ended = match self.reserves_cover_any_part().await {
+            true => self.store.runtime().timeout(SEARCH_TIME, Box::pin(searching)).await,
+            false => Some(Box::pin(searching).await),
+        };
         let mut found =
             LargestPayload { is_partial: ended.transpose()?.is_none(), ..Default::default() };
         if let Some((key, layout)) = largest {
@@ -62,6 +66,16 @@ impl Rebalancer {
             (found.bytes, found.shard_bytes) = (layout.bytes, layout.shard_bytes());
         }
         Ok(found)
+    }
+
+    async fn reserves_cover_any_part(&self) -> bool {
+        for set in self.store.sets().indexes() {
+            let capacity = self.smallest_drive_bytes(set.0..set.0 + 1).await;
+            if !reserve_covers_any_part(capacity, self.data_drives(set)) {
+                return false;
+            }
+        }
+        true
     }
 
     async fn find_larger(

@@ -6,6 +6,7 @@ use std::ops::Range;
 
 use basalt_engine::generation::turned;
 use basalt_engine::request::{DriveStatus, Reply, Request};
+use basalt_engine::seam::Clock;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Incarnation, Key, Keyspace, SetIndex};
 use basalt_store::error::{Error, Result};
@@ -19,13 +20,15 @@ use futures_util::future::LocalBoxFuture;
 use futures_util::stream::{self, StreamExt};
 
 use super::Rebalancer;
+use super::budget::Job;
 use super::obstacle::Obstacle;
 use super::room::Room;
 use super::space::{partitions_per_move, shares};
 use crate::Jobs;
 
-/// Logs that are taken over at the same time.
-const IN_FLIGHT: usize = 32;
+/// A set without partitions keeps each generation this many times as long as the change took, so that writes of
+/// cluster records end in between.
+const CATCH_UP_PAUSE_FACTOR: u32 = 4;
 /// Keys that one scan request asks for.
 const SCAN_KEYS: u32 = 512;
 
@@ -51,6 +54,8 @@ pub enum MoveStart {
     /// The caller has to open the move.
     Begun,
     NothingLeft,
+    /// An empty destination has advanced by a generation, and may do so again at once.
+    CatchingUp,
     /// No destination is ready yet.
     Again,
     /// This set had the partitions before, and has not purged their keys yet.
@@ -168,8 +173,13 @@ impl Rebalancer {
             let moving: Vec<_> =
                 keys.iter().filter_map(|key| Some((key, partition_of(key)?))).collect();
             walked.moving += moving.len() as u64;
-            let taking = moving.iter().map(|(key, _)| self.end_at_source(one, key));
-            let taken: Vec<_> = stream::iter(taking).buffered(IN_FLIGHT).collect().await;
+            let job = Job { from: one.from, to: Some(one.to), bytes: 0, share_min: 0.0 };
+            let turns = stream::iter(&moving).then(async |(key, _)| (key, self.admit(job).await));
+            let taking = turns.map(|(key, turn)| async move {
+                let _turn = turn;
+                self.end_at_source(one, key).await
+            });
+            let taken: Vec<_> = taking.buffered(usize::MAX).collect().await;
             for (&(key, partition), taken) in moving.iter().zip(taken) {
                 *counts.entry(partition).or_default() += 1;
                 if let Err(error) = taken {
@@ -279,12 +289,15 @@ impl Rebalancer {
             }
             // Writes wait while a move opens, so the destination catches up before, one step at a time.
             if self.store.sets().generation(one.to) < turned(self.store.sets().generation(from)) {
-                self.store
-                    .for_records()
-                    .purger()
-                    .advance_generation(one.to, self.store.sets().epoch(one.to))
-                    .await?;
-                return Ok(MoveStart::Again);
+                let (clock, purger) = (self.store.runtime(), self.store.for_records().purger());
+                let began = clock.now();
+                purger.advance_generation(one.to, self.store.sets().epoch(one.to)).await?;
+                // Two changes in a row would expire the reads of clients' writes.
+                if counts[usize::from(one.to.0)] > 0 {
+                    return Ok(MoveStart::Again);
+                }
+                clock.sleep(clock.now().since(began) * CATCH_UP_PAUSE_FACTOR).await;
+                return Ok(MoveStart::CatchingUp);
             }
             if (one.to < from || seen.has_moved_back()) && self.has_former_logs(&one).await? {
                 return Ok(MoveStart::AwaitsPurge(one.to));
@@ -330,6 +343,9 @@ impl Rebalancer {
     /// Has the log of a key end at the source of its move, whatever its destination knows by now. What too few
     /// drives accepted there before the move could else be decided after it, and nobody would take it over.
     async fn end_at_source(&self, one: &Move, key: &Key) -> Result<()> {
+        if self.store.registers().forward_log(one, key).await? {
+            return Ok(());
+        }
         self.store.registers().read_key(one.to, key).await?;
         let at_source = self.store.for_records().rebalancer();
         let there = at_source.store.registers().read_key_here(one.from, key).await?;

@@ -2,11 +2,10 @@
 //! [released](super::release) (`docs/internals/rebalancing.md`).
 //!
 //! The forwarding records of one object are processed together, so its versions are scanned once.
-//! Objects are worked on concurrently within a byte budget, and other cores and nodes copy the large
+//! Objects are worked on concurrently within the [budget](super::budget), and other cores and nodes copy the large
 //! ones ([`basalt_store::payload::delegation`]).
 
 use std::cell::RefCell;
-use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::record::{Kind, Record};
@@ -16,26 +15,19 @@ use basalt_store::error::Result;
 use basalt_store::format::upload::object_key;
 use basalt_store::handle::KeyScope;
 use basalt_store::payload::admission::Admission;
-use basalt_store::payload::pacing::Budget;
 use basalt_store::register::range::Range;
 use basalt_store::register::skipped::SkippedItems;
-use basalt_store::repair::settle::LARGE_BYTES;
 use basalt_store::version::archived_in;
 use futures_util::stream::{self, StreamExt};
 
 use super::Rebalancer;
+use super::budget::Job;
 use super::obstacle::Obstacle;
 use super::pass::Pass;
-use super::release::SealOutcome;
+use super::release::{SealOutcome, SourceReads};
 use crate::{Jobs, core_state};
 
 pub(super) const JOB: &str = "rebalance";
-/// What a small object takes of the budget: one worker's part, and more if too many would run at once.
-const SMALL_OBJECT_BYTES: u64 = 5 << 18;
-const SMALL_OBJECTS_MAX: u64 = 64;
-/// What a large one takes: at least this much for its records, and at most the windows that it has in flight.
-const OBJECT_BYTES_MIN: u64 = 8 << 20;
-const OBJECT_BYTES_MAX: u64 = 24 << 20;
 /// The objects that a core copies for others at the same time. Its clients need its time and memory too.
 const MOVES_PER_CORE: u64 = 2;
 /// How often a pass checks whether it was paused.
@@ -97,9 +89,6 @@ struct ForwardedKeys {
 
 /// The state of a scan over a set's forwarding records.
 struct Scan {
-    budget: Rc<Budget>,
-    /// Whether the next seals may belong to the object of the previous ones.
-    is_within_object: bool,
     /// When the assignment was last read.
     checked_at: Moment,
     /// Set when the pass ends early: because it is paused, or with an error.
@@ -128,9 +117,7 @@ impl Rebalancer {
         progress: impl FnMut(PayloadMoveProgress),
     ) -> Result<PayloadMoveProgress> {
         let (pass, skip_log) = (Pass::new(self, set).await?, SkippedItems::new(JOB));
-        let (budget, checked_at) =
-            (self.store.payload_io().budget_for_move(), self.store.runtime().now());
-        let mut scan = Scan { budget, is_within_object: false, checked_at, interruption: None };
+        let mut scan = Scan { checked_at: self.store.runtime().now(), interruption: None };
         let state = RefCell::new((PayloadMoveProgress::default(), progress));
         let report = |seal: &Record, outcome: &SealOutcome| {
             let (followed, progress) = &mut *state.borrow_mut();
@@ -178,36 +165,65 @@ impl Rebalancer {
                 scan.interruption = Some(Err(error));
                 None
             })?;
-            let configured = self.store.payload_io().budget_for_move();
-            if configured.limit_bytes() != scan.budget.limit_bytes() && !scan.is_within_object {
-                scan.budget = configured;
-            }
-            scan.is_within_object = seals.len() == FORWARDED_MAX;
-            let limit = scan.budget.limit_bytes();
-            // The seals of an object with too many for one turn take all of it, and so follow each other.
-            let of_seals = limit * seals.len() as u64 / FORWARDED_MAX as u64;
-            let bytes = match bytes_of(&seals) {
-                ..=LARGE_BYTES => SMALL_OBJECT_BYTES.max(limit / SMALL_OBJECTS_MAX),
-                bytes => bytes.clamp(OBJECT_BYTES_MIN, OBJECT_BYTES_MAX),
-            };
-            Some(((seals, scan.budget.admit(bytes.max(of_seals)).await), (keys, scan)))
+            // The seals of an object with too many for one turn take the whole budget, and so follow each other.
+            let share_min = seals.len() as f64 / FORWARDED_MAX as f64;
+            let (from, to) = (pass.source, self.probable_home(&seals[0].0).await);
+            let turn = self.admit(Job { from, to, bytes: bytes_of(&seals), share_min }).await;
+            Some(((seals, turn), (keys, scan)))
         });
-        let followed = objects.map(|(seals, admitted)| async move {
-            let _admitted = admitted;
+        let followed = objects.map(|(seals, turn)| async move {
+            let _turn = turn;
             self.follow_object(pass, seals, report).await;
         });
         followed.buffer_unordered(usize::MAX).collect::<()>().await;
+    }
+
+    /// The set of `key` by the cached assignment. `None` if its bucket is deleted or cannot be read.
+    async fn probable_home(&self, key: &Key) -> Option<SetIndex> {
+        let registers = self.store.registers();
+        let partition = registers.partition_of_key(key).await.ok()??;
+        Some(registers.assignment_cache().known().set(partition))
+    }
+
+    /// Reads the `listed` forwarding records again, because their page may be hours old. Returns those that
+    /// remain, and reports those that cannot be read.
+    async fn read_seals(
+        &self,
+        pass: &Pass,
+        listed: Vec<ForwardedKey>,
+        report: &dyn Fn(&Record, &SealOutcome),
+    ) -> (Vec<ForwardedKey>, SourceReads) {
+        let registers = self.store.for_records().registers();
+        let (mut seals, mut reads) = (Vec::new(), SourceReads::new());
+        for (key, seal) in listed {
+            let began = self.store.runtime().now();
+            match registers.read_here_to_write(pass.source, &key).await {
+                Ok(read) => {
+                    if let Some((_, seal)) = read.head().filter(|(_, it)| it.kind() == Kind::Moved)
+                    {
+                        seals.push((key.clone(), seal.clone()));
+                        reads.insert(key, (began, read));
+                    }
+                }
+                Err(error) => {
+                    self.note_failure(pass, &key, &error).await;
+                    report(&seal, &SealOutcome::Failed);
+                }
+            }
+        }
+        (seals, reads)
     }
 
     /// Goes on with an object as long as the source releases some of its parts.
     async fn follow_object(
         &self,
         pass: &Pass,
-        mut seals: Vec<ForwardedKey>,
+        listed: Vec<ForwardedKey>,
         report: &dyn Fn(&Record, &SealOutcome),
     ) {
+        let (mut seals, reads) = self.read_seals(pass, listed, report).await;
         while !seals.is_empty() {
-            let outcomes = match self.delete_forwarding_records(pass, &seals).await {
+            let outcomes = match self.delete_forwarding_records(pass, &seals, &reads).await {
                 Ok(outcomes) => outcomes,
                 Err(error) => {
                     self.note_failure(pass, &seals[0].0, &error).await;
@@ -256,12 +272,11 @@ impl Rebalancer {
         let mut seals: Vec<ForwardedKey> = Vec::new();
         loop {
             let next = match keys.ahead.take() {
-                None => keys.range.next_here(&self.store.registers()).await?,
+                None => keys.range.next_forwarded(&self.store.registers()).await?,
                 ahead => ahead,
             };
             let Some((key, record)) = next else { return Ok(seals) };
-            let is_due = record.payload_count() > 0 || self.store.sets().generation(set) > 0;
-            if record.kind() != Kind::Moved || !is_due {
+            if record.payload_count() == 0 && self.store.sets().generation(set) == 0 {
                 continue;
             }
             let is_other =

@@ -8,16 +8,18 @@
 //! The source keeps a payload until every drive of the new set has confirmed the record and shards
 //! that replace it, so a later read there cannot need the source.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use basalt_engine::record::{Kind, Layout, PayloadForm, Record};
 use basalt_engine::request::{Orphan, SlotDigest};
+use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::units::{Key, Keyspace, OperationId, PayloadId, SetIndex};
-use basalt_store::error::Result;
+use basalt_store::error::{Error, Result};
 use basalt_store::format::epoch;
 use basalt_store::format::forwarding::{is_narrowed, sealed};
 use basalt_store::handle::KeyScope;
+use basalt_store::register::head::KeyRead;
 use basalt_store::register::write::Write;
 use basalt_store::repair::settle::{LARGE_BYTES, SettleOutcome};
 use basalt_store::version::may_have_archives;
@@ -34,6 +36,12 @@ use crate::Jobs;
 pub(super) const KEPT_AFTER_LOSS: &str = "it moved to an erasure set that was given up and has no record of \
     it, so its previous set keeps the data. Delete the object or write it again to free that data; \
     see docs/operating/lost-set.md";
+
+/// A tombstone is written after a read of its key that is at most this old.
+const READ_LASTS: Duration = Duration::from_secs(1);
+
+/// The reads that have found the forwarding records of an object, and when each began.
+pub(super) type SourceReads = BTreeMap<Key, (Moment, KeyRead)>;
 
 /// What a pass did with one forwarding record.
 #[derive(Clone)]
@@ -54,6 +62,20 @@ pub(super) struct ReferencedPayloads {
     pub has_lost: bool,
 }
 
+fn operation_of(read: &KeyRead) -> Option<OperationId> {
+    read.head().map(|(_, record)| record.operation())
+}
+
+/// Whether the object of a forwarding record may have other versions, or a copy in an internal upload.
+fn has_parts((key, seal): &ForwardedKey) -> bool {
+    key.space() != Keyspace::Objects
+        || seal.lineage().is_some()
+        || seal.etag().parts > 0
+        || seal.payload_count() > 1
+        || seal.form() == PayloadForm::Manifest
+        || sealed(seal).is_some_and(|it| is_narrowed(&it.head.1))
+}
+
 fn is_of_version(key: &Key) -> bool {
     matches!(key.space(), Keyspace::Objects | Keyspace::Versions)
 }
@@ -64,6 +86,7 @@ impl Rebalancer {
         &self,
         pass: &Pass,
         seals: &[ForwardedKey],
+        at_source: &SourceReads,
     ) -> Result<Vec<SealOutcome>> {
         let (set, all_kept) = (pass.source, || Ok(vec![SealOutcome::Kept; seals.len()]));
         let (mut at_home, mut listed, mut parts) =
@@ -91,7 +114,8 @@ impl Rebalancer {
                 }
                 return all_kept();
             }
-            at_home = routed.operations_on(set, seals).await?;
+            let reads = routed.read_all(set, seals).await?;
+            at_home = reads.iter().map(operation_of).collect();
             let absent = seals.iter().zip(&at_home).filter(|(_, at_home)| at_home.is_none());
             let absent = absent.map(|(seal, _)| seal).find(|(_, seal)| seal.payload_count() > 0);
             if Box::pin(routed.is_absent_after_loss(set, &seals[0].0)).await? {
@@ -105,23 +129,16 @@ impl Rebalancer {
                 parts = Box::pin(routed.move_open_parts(pass, set, seals)).await;
             }
             if let Some(object) = &object_of(&seals[0].0) {
-                let has_parts = |(key, seal): &ForwardedKey| {
-                    key.space() != Keyspace::Objects
-                        || seal.lineage().is_some()
-                        || seal.etag().parts > 0
-                        || seal.payload_count() > 1
-                        || seal.form() == PayloadForm::Manifest
-                        || sealed(seal).is_some_and(|it| is_narrowed(&it.head.1))
+                let (rewritings, moved) = if seals.iter().any(has_parts) {
+                    // In this order: an upload that begins later may still be needed.
+                    let rewritings = routed.rewritings(set, object, seals).await?;
+                    (rewritings, Box::pin(routed.move_payloads(pass, set, object)).await?)
+                } else {
+                    assert_eq!(seals[0].0, *object, "the read is of the object's own key");
+                    (Vec::new(), routed.move_payloads_after(pass, set, object, &reads[0]).await?)
                 };
-                // In this order: an upload that begins later may still be needed.
-                let rewritings = match seals.iter().any(has_parts) {
-                    true => routed.rewritings(set, object, seals).await?,
-                    false => Vec::new(),
-                };
-                match routed.move_payloads(pass, set, object).await? {
-                    Some(versions) => waiting = versions,
-                    None => return all_kept(),
-                }
+                let Some(versions) = moved else { return all_kept() };
+                waiting = versions;
                 // Otherwise a rebalance would not end, and the key could not return after a cancellation.
                 stays_here = self.may_keep(from)
                     && !waiting.has_failed_otherwise
@@ -129,10 +146,18 @@ impl Rebalancer {
                 for names in rewritings.iter().filter(|it| !copies_any(it, &waiting.scattered)) {
                     routed.end_rewriting(names, &mut listed).await?;
                 }
-                if waiting.has_changed {
-                    let now = routed.operations_on(set, seals).await?;
+                if let Some(record) =
+                    waiting.only_record.as_ref().filter(|_| !seals.iter().any(has_parts))
+                {
+                    let payloads = record.payloads().map(|layout| layout.payload).collect();
+                    listed = Some(ReferencedPayloads { payloads, has_lost: false });
+                    at_home[0] = Some(record.operation());
+                } else if waiting.has_changed {
+                    let now = routed.read_all(set, seals).await?;
                     // Absence was judged above.
-                    at_home.iter_mut().zip(now).for_each(|(it, now)| *it = it.and(now.or(*it)));
+                    for (operation, now) in at_home.iter_mut().zip(&now) {
+                        *operation = operation.and(operation_of(now).or(*operation));
+                    }
                 }
             }
             home = Some((routed, set));
@@ -168,7 +193,10 @@ impl Rebalancer {
                     {
                         Ok(SealOutcome::Kept)
                     }
-                    _ => self.delete_forwarding_record(set, seal, SealOutcome::Ended).await,
+                    _ => {
+                        let read = at_source.get(&seal.0);
+                        self.delete_forwarding_record(set, seal, read, SealOutcome::Ended).await
+                    }
                 }
             };
             outcomes.push(match ending.await {
@@ -216,18 +244,17 @@ impl Rebalancer {
         Ok(())
     }
 
-    /// The operation of each key's head on `home`.
-    async fn operations_on(
-        &self,
-        home: SetIndex,
-        seals: &[ForwardedKey],
-    ) -> Result<Vec<Option<OperationId>>> {
-        let mut operations = Vec::new();
+    /// Reads each key on `home`.
+    async fn read_all(&self, home: SetIndex, seals: &[ForwardedKey]) -> Result<Vec<KeyRead>> {
+        let (registers, mut reads) = (self.store.registers(), Vec::new());
         for (key, _) in seals {
-            let read = self.store.registers().read_key(home, key).await?;
-            operations.push(read.head().map(|(_, record)| record.operation()));
+            let read = registers.read_here_to_write(home, key).await?;
+            reads.push(match read.head() {
+                Some(_) => read,
+                None => Box::pin(registers.read_key(home, key)).await?,
+            });
         }
-        Ok(operations)
+        Ok(reads)
     }
 
     /// Releases what the `waiting` versions have on `home` by now. If the rest `stays_here`, the seal ends.
@@ -241,7 +268,7 @@ impl Rebalancer {
         // Only the records that the walk has seen are known to be safe.
         let needed = &listed.payloads | &waiting.payloads;
         if stays_here && self.leave_to_overflow((set, home), seal, &needed).await? {
-            return self.delete_forwarding_record(set, seal, SealOutcome::Replaced).await;
+            return self.delete_forwarding_record(set, seal, None, SealOutcome::Replaced).await;
         }
         if !is_of_version(&seal.0) {
             return Ok(SealOutcome::Kept);
@@ -354,20 +381,43 @@ impl Rebalancer {
         Ok(known.insert(ReferencedPayloads { payloads, has_lost }))
     }
 
-    /// Returns `outcome` if the key has no forwarding record afterwards.
+    /// Returns `outcome` if the key has no forwarding record afterwards. An `earlier` read of the key saves one.
     async fn delete_forwarding_record(
         &self,
         set: SetIndex,
-        (key, seal): &ForwardedKey,
+        forwarded @ (key, seal): &ForwardedKey,
+        earlier: Option<&(Moment, KeyRead)>,
         outcome: SealOutcome,
     ) -> Result<SealOutcome> {
-        let registers = self.store.registers();
-        let read = registers.read_key_here(set, key).await?;
-        if read.head().is_none_or(|(_, record)| record.operation() != seal.operation()) {
+        let has_seal = |read: &KeyRead| operation_of(read) == Some(seal.operation());
+        if let Some((began, read)) = earlier
+            && self.store.runtime().now().since(*began) < READ_LASTS
+            && has_seal(read)
+            && !has_parts(forwarded)
+        {
+            match self.write_tombstone(set, forwarded, read).await {
+                // Another node has written the key since.
+                Err(Error::Busy) => {}
+                written => return written.map(|()| outcome),
+            }
+        }
+        let read = Box::pin(self.store.registers().read_here_to_write(set, key)).await?;
+        if !has_seal(&read) {
             // Another node may have narrowed it.
             let remains = read.head().is_some_and(|(_, record)| record.kind() == Kind::Moved);
             return Ok(if remains { SealOutcome::Kept } else { outcome });
         }
+        Box::pin(self.write_tombstone(set, forwarded, &read)).await.map(|()| outcome)
+    }
+
+    /// Ends the forwarding record that `read` has found, and frees its payloads.
+    async fn write_tombstone(
+        &self,
+        set: SetIndex,
+        (key, seal): &ForwardedKey,
+        read: &KeyRead,
+    ) -> Result<()> {
+        let registers = self.store.registers();
         let parts = match seal.form() == PayloadForm::Manifest && is_of_version(key) {
             // The scan finds the parts of a manifest that cannot be read.
             true => self.store.payload_io().parts_payloads(key, seal).await.unwrap_or_default(),
@@ -375,10 +425,10 @@ impl Rebalancer {
         };
         // It goes on saying whether there were versions, whose archives may have seals of their own.
         let tombstone = registers.tombstone().with_lineage(seal.lineage());
-        registers.write_key(set, Write::end_forwarding(key.clone(), tombstone, &read)).await?;
+        registers.write_key(set, Write::end_forwarding(key.clone(), tombstone, read)).await?;
         if let Some(object) = object_of(key) {
             Box::pin(registers.release_former_parts(set, &object, &parts)).await;
         }
-        Ok(outcome)
+        Ok(())
     }
 }

@@ -13,7 +13,6 @@ use basalt_engine::seam::Clock;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::SetIndex;
 use basalt_store::Feature;
-use basalt_store::api::StorageClass;
 use basalt_store::error::Error;
 use basalt_store::minio::to_json;
 use basalt_store::placement::assignment::Assignment;
@@ -355,7 +354,9 @@ impl Rebalancer {
         self.reshaping(&plan, now, &spaces)?;
         let largest = self.largest_payload(plan.old.sets.clone()).await?;
         // What clients leave free suffices for a smaller one.
-        if largest.shard_bytes <= reserve_bytes(plan.new.drive_bytes, 1) {
+        let data = self.data_drives(SetIndex(plan.new.sets.start));
+        let shard_bytes = largest.shard_bytes.max(largest.bytes.div_ceil(data));
+        if shard_bytes <= reserve_bytes(plan.new.drive_bytes, data) {
             return Ok(spaces);
         }
         let original_bytes = largest.original_bytes(plan.new.drive_bytes);
@@ -428,8 +429,7 @@ impl Rebalancer {
                     drive.capacity_bytes
                 }
             });
-            let parity = self.store.sets().parity(set, StorageClass::Standard);
-            let data = self.store.sets().drive_count(set) as u64 - u64::from(parity);
+            let data = self.data_drives(set);
             let space = &mut spaces[usize::from(set.0)];
             space.capacity = data * capacities.min().unwrap_or(to.drive_bytes);
             space.free = space.capacity.saturating_sub(space.used);

@@ -147,3 +147,23 @@ fn a_large_payload_is_not_left_on_a_leaving_set_without_room_for_its_copy() {
         assert_eq!(object.record.payload(0).set, NEW.0);
     });
 }
+
+#[test]
+fn small_drives_are_searched_to_the_end_for_their_largest_payload() {
+    run(1, 2, LENGTH, async |store, _| {
+        put(&store, &keys_on(&store, 0).next().unwrap(), vec![1; 300_000].into()).await;
+        for number in 0..12 {
+            let bucket = format!("other-{number}");
+            store.buckets().create(&bucket).await.unwrap();
+            for name in 0..8 {
+                let name = name.to_string();
+                basalt_store::testing::minio::put(&store, &bucket, &name, "a".into())
+                    .await
+                    .unwrap();
+            }
+        }
+        store.test_mailbox().slow_set.set(Some(OLD));
+        let largest = store.rebalancer().largest_payload(0..1).await.unwrap();
+        assert_eq!((largest.is_partial, largest.bytes), (false, 300_000));
+    });
+}

@@ -81,11 +81,14 @@ impl Rebalancer {
         Ok(spaces)
     }
 
+    pub(super) fn data_drives(&self, set: SetIndex) -> u64 {
+        let sets = self.store.sets();
+        sets.drive_count(set) as u64 - u64::from(sets.parity(set, StorageClass::Standard))
+    }
+
     /// The bytes of objects on the set, by the mean of the drives that answer.
     pub async fn held_bytes(&self, set: SetIndex) -> Option<u64> {
-        let (drives, sets) = (self.statuses(set).await, self.store.sets());
-        let data =
-            sets.drive_count(set) as u64 - u64::from(sets.parity(set, StorageClass::Standard));
+        let (drives, data) = (self.statuses(set).await, self.data_drives(set));
         let sum: u64 = drives.iter().map(|drive| drive.payload_bytes).sum();
         Some(sum.checked_div(drives.len() as u64)? * data)
     }
@@ -98,8 +101,7 @@ impl Rebalancer {
         {
             return Err(Error::Unavailable { set, action: "take part in rebalancing", short_by });
         }
-        let parity = self.store.sets().parity(set, StorageClass::Standard);
-        let data = self.store.sets().drive_count(set) as u64 - u64::from(parity);
+        let data = self.data_drives(set);
         let used = drives.iter().map(|drive| drive.payload_bytes + drive.keys * KEY_BYTES);
         // MinIO's files take space that the drives do not report.
         let unconverted = Box::pin(self.store.converter().unconverted_bytes(set)).await?;

@@ -1,13 +1,17 @@
 //! Step-by-step tests of forwarding records, from the move of their logs to their deletion.
 
+use std::time::Duration;
+
 use basalt_engine::record::{
     ExternalVersionId, Kind, ObjectLockState, PendingFlags, RecordExtension, Transform,
 };
 use basalt_engine::request::{Reply, Request};
+use basalt_engine::seam::Clock;
 use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex, Slot};
 use basalt_store::placement::assignment::Move;
+use basalt_store::register::write::Write;
 use basalt_store::testing::{DRIVES, TestStore, WALL_START_MS, bare_record};
-use basalt_store::{BytesSource, Condition, Deletion, Put, Store, Versioning};
+use basalt_store::{BytesSource, Condition, Deletion, Error, Put, Store, Versioning};
 use bytes::Bytes;
 
 use crate::Jobs;
@@ -88,6 +92,59 @@ fn a_later_move_does_not_bring_back_what_is_purged_and_still_sealed() {
         assert_eq!(open_next_move(&store).await.to, first.to);
         store.repair().settle_key(first.from, &key).await.unwrap();
         assert_eq!(kind_on(&store, first.to, &key).await, None);
+    });
+}
+
+#[test]
+fn a_late_tombstone_does_not_delete_a_key_that_has_returned_to_the_same_slot() {
+    let world = TestStore::grown(4);
+    let store = world.store.for_records();
+    world.simulation.block_on(&world.runtime, async move {
+        let ((one, key), registers) = (about_to_move(&store, Kind::Data).await, store.registers());
+        store.rebalancer().move_logs(&one, drop).await.unwrap();
+        let paused = registers.read_key_here(one.from, &key).await.unwrap();
+
+        // Another node ends the forwarding record, the source purges the key, and the key returns.
+        let end = || Write::end_forwarding(key.clone(), registers.tombstone(), &paused);
+        registers.write_key(one.from, end()).await.unwrap();
+        store.repair().settle_key(one.from, &key).await.unwrap();
+        let (slot, record) = (paused.slot(), bare_record(&store, Kind::Data));
+        let drives = store.test_mailbox().drives.chunks(DRIVES.into()).nth(one.from.0.into());
+        for drive in drives.unwrap() {
+            let (epoch, key, record) = (drive.map().epoch, key.clone(), record.clone());
+            drive.handle(Request::Purge { epoch, keys: vec![(key.clone(), slot.next())] }).await;
+            drive.handle(Request::Learn { epoch, key, slot, record, copy: None }).await;
+        }
+        store.runtime().sleep(Duration::from_secs(60)).await;
+        assert_eq!(kind_on(&store, one.from, &key).await, Some(Kind::Data));
+
+        assert_eq!(registers.write_key(one.from, end()).await, Err(Error::Busy));
+        assert_eq!(kind_on(&store, one.from, &key).await, Some(Kind::Data));
+    });
+}
+
+#[test]
+fn a_small_object_moves_with_few_drive_requests() {
+    let world = TestStore::grown(3);
+    let store = world.store.for_records();
+    world.simulation.block_on(&world.runtime, async move {
+        store.buckets().create("bucket").await.unwrap();
+        for name in (0..1200).map(|number| number.to_string()) {
+            basalt_store::testing::minio::put(&store, "bucket", &name, "data".into())
+                .await
+                .unwrap();
+        }
+        let one = open_next_move(&store).await;
+        store.test_mailbox().requests.take();
+        let keys = store.rebalancer().move_logs(&one, drop).await.unwrap().ended;
+        let moved = store.rebalancer().rebalance_payloads(one.from, drop).await.unwrap();
+        assert!(keys > 100 && moved.ended == keys, "{keys} keys, {moved:?}");
+
+        // Rounds of all drives: three commits of three each, the copied head with its certificate, and the
+        // last check. Four reads ask a quorum, and one the payload.
+        let expected = usize::from(DRIVES) * (3 * 3 + 2 + 1) + 4 * 2 + 1;
+        let requests = store.test_mailbox().requests.take().into_values().sum::<usize>();
+        assert!(requests <= (expected + 8) * keys as usize, "{requests} requests for {keys} keys");
     });
 }
 

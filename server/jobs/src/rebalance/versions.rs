@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use basalt_engine::record::{Fields, Kind, Layout, PayloadForm, Record};
 use basalt_engine::request::{Reply, Request, SmallShard};
 use basalt_engine::subset::DriveSet;
-use basalt_engine::units::{Key, PayloadId, SetIndex, VersionId};
+use basalt_engine::units::{Key, Keyspace, PayloadId, SetIndex, VersionId};
 use basalt_net::wire::message::VERSION_COPY_RUN;
 use basalt_store::api::Condition;
 use basalt_store::error::{Error, Result};
@@ -39,6 +39,8 @@ pub(super) struct WaitingVersions {
     pub scattered: BTreeSet<VersionId>,
     /// Whether any version has got a new record.
     pub has_changed: bool,
+    /// The record that the object's own key has now, if that is its only version and lists all its payloads.
+    pub only_record: Option<Record>,
 }
 
 impl WaitingVersions {
@@ -81,8 +83,19 @@ impl Rebalancer {
         object: &Key,
     ) -> Result<Option<WaitingVersions>> {
         let read = self.store.registers().read_key(home, object).await?;
+        self.move_payloads_after(pass, home, object, &read).await
+    }
+
+    /// As [`Self::move_payloads`], after a `read` of the object's key on `home`.
+    pub(super) async fn move_payloads_after(
+        &self,
+        pass: &Pass,
+        home: SetIndex,
+        object: &Key,
+        read: &KeyRead,
+    ) -> Result<Option<WaitingVersions>> {
         let mut waiting = WaitingVersions::default();
-        let Some(head) = Version::of(object, &read) else { return Ok(Some(waiting)) };
+        let Some(head) = Version::of(object, read) else { return Ok(Some(waiting)) };
         let mut are_safe: Result<bool> = Ok(true);
         if head.record.lineage().is_some() {
             let mut archives = self.archives(home, object).await?;
@@ -111,7 +124,7 @@ impl Rebalancer {
             }
             let mut payloads = self.store.payload_io().payloads_of(key, record).await?;
             payloads.retain(|layout| layout.set == home.0 || layout.set != pass.source.0);
-            self.are_copies_safe(pass, (home, key), payloads).await
+            self.are_copies_safe(pass, (home, key, record), payloads).await
         };
         let read = self.store.registers().read_key(home, object).await?;
         let Some((_, head)) = read.head() else { return Ok(true) };
@@ -166,8 +179,8 @@ impl Rebalancer {
         } else if record.kind() != Kind::Data {
             return Ok(true);
         }
-        let (payload_io, mut payloads) =
-            (self.store.payload_io(), Vec::from_iter(record.payloads()));
+        let (payload_io, mut payloads, mut current) =
+            (self.store.payload_io(), Vec::from_iter(record.payloads()), record.clone());
         let assignment = self.store.registers().assignment_cache().known();
         // What lies on a third set that stays is left to that set's own pass.
         let is_due = |layout: &Layout| {
@@ -187,8 +200,8 @@ impl Rebalancer {
             };
             let rewriting = self.rewrite_version(Purpose::Move(to), home, version, &only);
             let Some(written) = rewriting.await? else { return Ok(false) };
-            waiting.has_changed = true;
-            let listed = payload_io.payloads_of(key, &written).await;
+            (waiting.has_changed, current) = (true, written);
+            let listed = payload_io.payloads_of(key, &current).await;
             Ok(listed.map(|listed| payloads = listed).is_ok())
         };
         let is_done = match Box::pin(copying).await {
@@ -203,6 +216,14 @@ impl Rebalancer {
                 false
             }
         };
+        // After a failure, the key may have a record that this pass has proposed and not seen decided.
+        if is_done
+            && key.space() == Keyspace::Objects
+            && current.lineage().is_none()
+            && current.form() != PayloadForm::Manifest
+        {
+            waiting.only_record = Some(current.clone());
+        }
         if !is_done {
             waiting.versions.insert(record.version());
             waiting.payloads.extend(payloads.iter().map(|layout| layout.payload));
@@ -214,17 +235,21 @@ impl Rebalancer {
         if !is_done && payloads.is_empty() {
             return Ok(true);
         }
-        self.are_copies_safe(pass, (home, key), payloads).await
+        self.are_copies_safe(pass, (home, key, &current), payloads).await
     }
 
     /// Whether every drive has its part of the version in `key` and of these payloads.
     async fn are_copies_safe(
         &self,
         pass: &Pass,
-        (home, key): (SetIndex, &Key),
+        (home, key, record): (SetIndex, &Key, &Record),
         payloads: Vec<Layout>,
     ) -> Result<bool> {
-        let is_safe = self.is_safe_on(home, key).await?
+        // Settling a version also removes the versions that it has replaced.
+        let is_safe = key.space() == Keyspace::Objects
+            && record.lineage().is_none()
+            && self.store.sets().is_complete_everywhere(home, key, record).await
+            || self.is_safe_on(home, key).await?
             || Box::pin(self.lacks_only_original_shards(home, key, &payloads)).await?;
         let mut incomplete = (!is_safe).then_some(home);
         for layout in payloads.iter().filter(|layout| layout.set != home.0) {

@@ -1,5 +1,5 @@
 //! `cargo xtask bench --reshape`: compares the rate of a move with that of the PUTs which wrote its objects,
-//! and a client's latency during the move with that before it.
+//! and a client's latency during the move with that before it. A move yields to clients, so each is made twice.
 
 use std::ops::RangeInclusive;
 use std::path::Path;
@@ -21,7 +21,7 @@ use crate::server::{Launch, Layout};
 use crate::verdict::Verdict;
 
 const MOVE_LIMIT: Duration = Duration::from_secs(3600);
-const POLL: Duration = Duration::from_millis(250);
+const POLL: Duration = Duration::from_millis(100);
 /// The pause of the client whose latency is measured, and how long it runs before the move.
 const PROBE_PAUSE: Duration = Duration::from_millis(10);
 const PROBE_TIME: Duration = Duration::from_secs(4);
@@ -52,7 +52,8 @@ pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
     for round in 1..=options.rounds() {
         for (workload, table) in &mut tables {
             for method in methods {
-                let figures = measure(options, folder, workload, method)?;
+                let mut figures = measure_alone(options, folder, workload, method)?;
+                figures.extend(measure_with_client(options, folder, workload, method)?);
                 println!(
                     "round {round}, {}, {}: {figures:.1?}",
                     workload.case.keys,
@@ -75,43 +76,78 @@ pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
     Ok(Verdict::of(true))
 }
 
-/// Writes the objects, moves them, and reads them back. Returns the figures by their rows.
-fn measure(
+/// Figures by their rows.
+type Figures = Vec<(&'static str, f64)>;
+
+/// Starts the old pool and writes the objects. Also returns the rate of those PUTs.
+fn start_filled(
+    options: &Options,
+    place: &Path,
+    workload: &Workload,
+    method: Method,
+) -> Result<(Deployment, f64)> {
+    let nodes = Deployment::start(plan_old_pool(options, place, method)?)?;
+    let began = Instant::now();
+    workload.fill(&nodes.target)?;
+    let put_rate = workload.case.keys as f64 / began.elapsed().as_secs_f64();
+    flush(place)?;
+    Ok((nodes, put_rate))
+}
+
+/// Writes the objects, moves them without a client, and reads them back.
+fn measure_alone(
     options: &Options,
     folder: &Path,
     workload: &Workload,
     method: Method,
-) -> Result<Vec<(&'static str, f64)>> {
+) -> Result<Figures> {
     let place = tempfile::tempdir_in(folder).context("a folder for the drives")?;
-    let mut nodes = Deployment::start(plan_old_pool(options, place.path(), method)?)?;
-    let (Case { keys, bytes, .. }, began) = (workload.case, Instant::now());
-    workload.fill(&nodes.target)?;
-    let put_rate = keys as f64 / began.elapsed().as_secs_f64();
-    flush(folder)?;
-    let (usual_ms, ()) = with_probe(&nodes.target, || {
-        thread::sleep(PROBE_TIME);
-        Ok(())
-    })?;
-    begin_move(&mut nodes, place.path(), method)?;
-    let (moving_ms, seconds) = with_probe(&nodes.target, || await_end(&nodes.fleet.launches[0]))?;
+    let (mut nodes, put_rate) = start_filled(options, place.path(), workload, method)?;
+    let Case { keys, bytes, .. } = workload.case;
+    let began = begin_move(&mut nodes, place.path(), method, false)?;
+    let move_rate = keys as f64 / await_end(&nodes.fleet.launches[0], began)?;
     let of_nodes = |figure: fn(u32) -> Result<u64>| {
         nodes.target.pids.iter().map(|pid| figure(*pid)).collect::<Result<Vec<_>>>()
     };
     let written: u64 = of_nodes(proc::written_bytes)?.iter().sum();
     let peak = of_nodes(proc::peak_bytes)?.into_iter().fold(0, u64::max);
     workload.measure_some(&nodes.target, 0..keys, Duration::MAX)?;
-    let move_rate = keys as f64 / seconds;
     let mut figures = vec![
         ("PUT, objects/s", put_rate),
         ("Move, objects/s", move_rate),
         ("Move / PUT", move_rate / put_rate),
-        ("A client's p99 before the move, ms", usual_ms),
-        ("The same during the move, ms", moving_ms),
         ("Largest peak memory of a node, MiB", peak as f64 / MIB),
     ];
     let per_byte = ("Bytes written to drives, per byte", written as f64 / (keys * bytes) as f64);
     figures.extend((bytes == LARGE_BYTES).then_some(per_byte));
     Ok(figures)
+}
+
+/// The same beside a client, with a part of the objects, because the move is slower then.
+fn measure_with_client(
+    options: &Options,
+    folder: &Path,
+    workload: &Workload,
+    method: Method,
+) -> Result<Figures> {
+    let Case { keys, bytes, .. } = workload.case;
+    let keys = keys / if bytes == LARGE_BYTES { 2 } else { 4 };
+    let workload = &Workload::new(Case::new(Verb::Get, bytes, keys, CONNECTIONS));
+    let place = tempfile::tempdir_in(folder).context("a folder for the drives")?;
+    let (mut nodes, put_rate) = start_filled(options, place.path(), workload, method)?;
+    let (usual_ms, ()) = with_probe(&nodes.target, || {
+        thread::sleep(PROBE_TIME);
+        Ok(())
+    })?;
+    let began = begin_move(&mut nodes, place.path(), method, true)?;
+    let (moving_ms, seconds) =
+        with_probe(&nodes.target, || await_end(&nodes.fleet.launches[0], began))?;
+    workload.measure_some(&nodes.target, 0..keys, Duration::MAX)?;
+    Ok(vec![
+        ("Move beside a client / PUT", keys as f64 / seconds / put_rate),
+        ("That client's p99 before the move, ms", usual_ms),
+        ("The same during the move, ms", moving_ms),
+    ])
 }
 
 fn plan_old_pool(options: &Options, folder: &Path, method: Method) -> Result<Fleet> {
@@ -129,9 +165,13 @@ fn plan_old_pool(options: &Options, folder: &Path, method: Method) -> Result<Fle
     Ok(fleet)
 }
 
+fn probe_workload() -> Workload {
+    Workload::new(Case::new(Verb::Put, SMALL_BYTES, 100, 1))
+}
+
 /// Runs `work` while one client writes and reads small objects. Returns that client's p99 in ms.
 fn with_probe<T>(target: &Target, work: impl FnOnce() -> Result<T>) -> Result<(f64, T)> {
-    let probe = Workload::new(Case::new(Verb::Put, SMALL_BYTES, 100, 1));
+    let probe = probe_workload();
     let probing = |has_ended: &AtomicBool| {
         let (mut client, mut latencies) = (target.client(), Vec::new());
         for number in (0..).take_while(|it| *it == 0 || !has_ended.load(Ordering::Relaxed)) {
@@ -152,8 +192,13 @@ fn old_pool(first: &Launch) -> Result<Value> {
     Ok(admin(first, "GET", "pools/list", &[])?[0].take())
 }
 
-/// Restarts the nodes with the new pool, and returns when the decommission of the old one has started.
-fn begin_move(nodes: &mut Deployment, folder: &Path, method: Method) -> Result<()> {
+/// Restarts the nodes with the new pool, and returns the time at which the first keys begin to move.
+fn begin_move(
+    nodes: &mut Deployment,
+    folder: &Path,
+    method: Method,
+    has_client: bool,
+) -> Result<Instant> {
     let launches = nodes.fleet.launches.clone();
     let (first, pool) = (&launches[0], |drives| pool(&launches, drives));
     let pools = match method {
@@ -167,10 +212,13 @@ fn begin_move(nodes: &mut Deployment, folder: &Path, method: Method) -> Result<(
     nodes.fleet.stop(nodes.fleet.nodes())?;
     list_pools(&mut nodes.fleet, folder, &pools)?;
     nodes.resume(LIMIT)?;
+    if has_client {
+        // The restart has made the nodes forget it.
+        probe_workload().send(Verb::Put, &mut nodes.target.client(), 0)?;
+    }
 
-    let start = Instant::now();
     if let Method::Decommission = method {
-        let old = old_pool(first)?;
+        let (start, old) = (Instant::now(), old_pool(first)?);
         let name = old["cmdline"].as_str().context("the pool has no name")?;
         // The command is refused until the new pool is in use.
         while let Err(error) = admin(first, "POST", "pools/decommission", &[("pool", name)]) {
@@ -178,17 +226,12 @@ fn begin_move(nodes: &mut Deployment, folder: &Path, method: Method) -> Result<(
             thread::sleep(POLL);
         }
     }
-    // Year 1 stands for no time.
-    while old_pool(first)?["decommissionInfo"]["startTime"].as_str().is_none_or(|it| it < "1") {
-        ensure!(start.elapsed() < LIMIT, "the move does not start: {}", old_pool(first)?);
-        thread::sleep(POLL / 5);
-    }
-    Ok(())
+    // The worker looks for a new move every few seconds, however much data there is.
+    nodes.fleet.server(0).await_line(0, &["rebalancing started"], LIMIT)
 }
 
-/// Returns the seconds until the old pool is removed.
-fn await_end(first: &Launch) -> Result<f64> {
-    let start = Instant::now();
+/// Returns the seconds from `start` until the old pool is removed.
+fn await_end(first: &Launch, start: Instant) -> Result<f64> {
     while old_pool(first)?["decommissionInfo"]["complete"] != true {
         ensure!(start.elapsed() < MOVE_LIMIT, "the data has not moved: {}", old_pool(first)?);
         thread::sleep(POLL);

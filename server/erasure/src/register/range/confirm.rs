@@ -110,7 +110,7 @@ impl Range {
             return Some(Finding::Named { key: position, slot, archive });
         }
         Some(Finding::Confirmed(match is_group {
-            _ if is_moved => ConfirmedEntry::Forwarded(position),
+            _ if is_moved => ConfirmedEntry::Forwarded(position, record.clone()),
             _ if !self.shows(record) => return None,
             true => ConfirmedEntry::Group(position),
             false => ConfirmedEntry::Live(position, slot, record.clone()),
@@ -169,8 +169,8 @@ impl Range {
     async fn read_entry(&self, registers: &Registers, key: &Key) -> Result<Option<ConfirmedEntry>> {
         if self.seals == ShowForwarded::Always {
             let read = registers.read_key_here(self.set, key).await?;
-            if read.head().is_some_and(|(_, record)| record.kind() == Kind::Moved) {
-                return Ok(Some(ConfirmedEntry::Forwarded(key.clone())));
+            if let Some((_, record)) = read.head().filter(|(_, it)| it.kind() == Kind::Moved) {
+                return Ok(Some(ConfirmedEntry::Forwarded(key.clone(), record.clone())));
             }
         }
         let head = self.look_at(registers, key).await?;

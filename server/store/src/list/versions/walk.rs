@@ -293,7 +293,9 @@ impl Walk {
             }
             match self.batch.pop_front() {
                 Some(ConfirmedEntry::Group(prefix)) => self.ready.push_back(Entry::Group(prefix)),
-                Some(ConfirmedEntry::Forwarded(key)) => self.ready.push_back(Entry::Forwarded(key)),
+                Some(ConfirmedEntry::Forwarded(key, _)) => {
+                    self.ready.push_back(Entry::Forwarded(key))
+                }
                 Some(ConfirmedEntry::Live(key, slot, record)) => {
                     let head = (slot, record);
                     let opened = self.open_key(lister, key.clone(), &head, None).await;
@@ -321,13 +323,13 @@ impl Walk {
         self.batch = self.heads.next_page(registers).await?;
         let Some(last) = self.batch.back() else { return Ok(false) };
         let passed = match last {
-            ConfirmedEntry::Live(key, ..) | ConfirmedEntry::Forwarded(key) => archives_of(key),
+            ConfirmedEntry::Live(key, ..) | ConfirmedEntry::Forwarded(key, _) => archives_of(key),
             ConfirmedEntry::Group(prefix) => in_archives(prefix),
         };
         let after = self.passed.replace(ListAfter::Prefix(passed));
         let has_archives = |found: &ConfirmedEntry| match found {
             ConfirmedEntry::Live(_, _, record) => record.lineage().is_some(),
-            ConfirmedEntry::Forwarded(_) | ConfirmedEntry::Group(_) => false,
+            ConfirmedEntry::Forwarded(..) | ConfirmedEntry::Group(_) => false,
         };
         if registers.assignment().await?.move_to(self.set).is_some() {
             let take_over = async |found: &ConfirmedEntry| {
