@@ -14,7 +14,7 @@
 use std::hash::{Hash, Hasher};
 
 use basalt_engine::generation::{self, NextSlot};
-use basalt_engine::record::Record;
+use basalt_engine::record::{Kind, Record};
 use basalt_engine::request::{Certificate, Refusal, Reply, Request};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, OperationId, Slot};
@@ -273,8 +273,8 @@ impl<J: Fn(Option<&Head>) -> WriteIntent> Update<J> {
             return RereadOutcome::GoesOn;
         }
         // A key that is still absent may have been written, deleted and purged meanwhile. Only an
-        // unchanged head record rules that out.
-        let is_unchanged = head.is_some() && head == base;
+        // unchanged head record rules that out, unless the key may have moved away and back with it.
+        let is_unchanged = head.is_some() && head == base && self.own.record.kind() != Kind::Moved;
         let next = generation::next(&self.key, found.head.as_ref(), found.generation).slot;
         let is_taken = head.is_some_and(|(at, _)| at == slot);
         if !is_decided && is_unchanged && next == slot {
@@ -475,6 +475,7 @@ impl<J: Fn(Option<&Head>) -> WriteIntent> Update<J> {
 
 #[cfg(test)]
 mod tests {
+    use basalt_engine::record::Fields;
     use basalt_engine::request::{Digest, SlotDigest};
     use basalt_engine::units::{Ballot, Epoch, Incarnation, Keyspace, SET_DRIVES_MAX, SetIndex};
 
@@ -527,6 +528,23 @@ mod tests {
         let second = proposal.on_reply(DriveIndex(1), passed(SLOT, record(1)));
         let winner = ProposalError::Passed(SLOT, record(1));
         assert!(matches!(second, exchange::Step::Done(Err(ended)) if ended == winner));
+    }
+
+    #[test]
+    fn an_expired_forwarding_record_is_not_resumed_after_an_unchanged_head() {
+        let of_kind =
+            |kind, operation| Record::encode(&Fields { kind, ..record(operation).fields() });
+        for (kind, expected) in
+            [(Kind::Marker, RereadOutcome::GoesOn), (Kind::Moved, RereadOutcome::Unknown)]
+        {
+            let (context, head) = (context(4, 1), Some((SLOT, of_kind(Kind::Marker, 1))));
+            let found = FoundHead { head, answered: context.voting, generation: 1 };
+            let key = Key::new(Keyspace::Objects, Incarnation(1), b"key");
+            let own = Value { record: of_kind(kind, 2), copy: None };
+            let mut update = Update::new(context, key, own, &found, |_| WriteIntent::Write);
+            update.start();
+            assert_eq!(update.reread(&FoundHead { generation: 9, ..found }, true), expected);
+        }
     }
 
     /// Reads the drives that are `left`, of which the `first` hold one record, and the rest another.

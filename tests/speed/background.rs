@@ -235,11 +235,10 @@ fn a_decommission_with_a_fixed_budget_keeps_its_speed_beside_clients() {
 
 #[test]
 fn a_decommission_at_most_doubles_the_latency_of_mixed_clients() {
-    for traffic in [Traffic::Mixed, Traffic::Small] {
+    // Light clients never queue otherwise, and the reads of a single object add a millisecond.
+    for (traffic, factor) in [(Traffic::Mixed, 2.0), (Traffic::Small, 2.5)] {
         let measured = decommission(traffic, None);
         assert!(report("decommissioning", &measured, MOVE_LIMIT) >= 0.1);
-        if traffic == Traffic::Mixed {
-            assert!(measured.p99.iter().all(|[usual, during]| *during <= 2 * *usual));
-        }
+        assert!(measured.p99.iter().all(|[usual, during]| *during <= usual.mul_f64(factor)));
     }
 }

@@ -104,8 +104,8 @@ fn measure_alone(
     let place = tempfile::tempdir_in(folder).context("a folder for the drives")?;
     let (mut nodes, put_rate) = start_filled(options, place.path(), workload, method)?;
     let Case { keys, bytes, .. } = workload.case;
-    let began = begin_move(&mut nodes, place.path(), method, false)?;
-    let move_rate = keys as f64 / await_end(&nodes.fleet.launches[0], began)?;
+    add_new_pool(&mut nodes, place.path(), method)?;
+    let move_rate = keys as f64 / time_move(&nodes.fleet, method)?;
     let of_nodes = |figure: fn(u32) -> Result<u64>| {
         nodes.target.pids.iter().map(|pid| figure(*pid)).collect::<Result<Vec<_>>>()
     };
@@ -139,9 +139,8 @@ fn measure_with_client(
         thread::sleep(PROBE_TIME);
         Ok(())
     })?;
-    let began = begin_move(&mut nodes, place.path(), method, true)?;
-    let (moving_ms, seconds) =
-        with_probe(&nodes.target, || await_end(&nodes.fleet.launches[0], began))?;
+    add_new_pool(&mut nodes, place.path(), method)?;
+    let (moving_ms, seconds) = with_probe(&nodes.target, || time_move(&nodes.fleet, method))?;
     workload.measure_some(&nodes.target, 0..keys, Duration::MAX)?;
     Ok(vec![
         ("Move beside a client / PUT", keys as f64 / seconds / put_rate),
@@ -165,13 +164,9 @@ fn plan_old_pool(options: &Options, folder: &Path, method: Method) -> Result<Fle
     Ok(fleet)
 }
 
-fn probe_workload() -> Workload {
-    Workload::new(Case::new(Verb::Put, SMALL_BYTES, 100, 1))
-}
-
 /// Runs `work` while one client writes and reads small objects. Returns that client's p99 in ms.
 fn with_probe<T>(target: &Target, work: impl FnOnce() -> Result<T>) -> Result<(f64, T)> {
-    let probe = probe_workload();
+    let probe = Workload::new(Case::new(Verb::Put, SMALL_BYTES, 100, 1));
     let probing = |has_ended: &AtomicBool| {
         let (mut client, mut latencies) = (target.client(), Vec::new());
         for number in (0..).take_while(|it| *it == 0 || !has_ended.load(Ordering::Relaxed)) {
@@ -192,13 +187,8 @@ fn old_pool(first: &Launch) -> Result<Value> {
     Ok(admin(first, "GET", "pools/list", &[])?[0].take())
 }
 
-/// Restarts the nodes with the new pool, and returns the time at which the first keys begin to move.
-fn begin_move(
-    nodes: &mut Deployment,
-    folder: &Path,
-    method: Method,
-    has_client: bool,
-) -> Result<Instant> {
+/// Restarts the nodes with the new pool.
+fn add_new_pool(nodes: &mut Deployment, folder: &Path, method: Method) -> Result<()> {
     let launches = nodes.fleet.launches.clone();
     let (first, pool) = (&launches[0], |drives| pool(&launches, drives));
     let pools = match method {
@@ -211,12 +201,12 @@ fn begin_move(
     }
     nodes.fleet.stop(nodes.fleet.nodes())?;
     list_pools(&mut nodes.fleet, folder, &pools)?;
-    nodes.resume(LIMIT)?;
-    if has_client {
-        // The restart has made the nodes forget it.
-        probe_workload().send(Verb::Put, &mut nodes.target.client(), 0)?;
-    }
+    nodes.resume(LIMIT)
+}
 
+/// Has the data moved. Returns the seconds from the move of the first keys until the old pool is removed.
+fn time_move(fleet: &Fleet, method: Method) -> Result<f64> {
+    let first = &fleet.launches[0];
     if let Method::Decommission = method {
         let (start, old) = (Instant::now(), old_pool(first)?);
         let name = old["cmdline"].as_str().context("the pool has no name")?;
@@ -227,11 +217,7 @@ fn begin_move(
         }
     }
     // The worker looks for a new move every few seconds, however much data there is.
-    nodes.fleet.server(0).await_line(0, &["rebalancing started"], LIMIT)
-}
-
-/// Returns the seconds from `start` until the old pool is removed.
-fn await_end(first: &Launch, start: Instant) -> Result<f64> {
+    let start = fleet.server(0).await_line(0, &["rebalancing started"], LIMIT)?;
     while old_pool(first)?["decommissionInfo"]["complete"] != true {
         ensure!(start.elapsed() < MOVE_LIMIT, "the data has not moved: {}", old_pool(first)?);
         thread::sleep(POLL);
