@@ -497,6 +497,7 @@ fn seeds_that_were_found_stay_good() {
             "decommission" => decommission::run(seed),
             "reshape" => world::reshape::run(seed),
             "full-moves" => world::full_moves::run(seed),
+            "overflow" => world::overflow::run(seed),
             "rolling-reshape" => world::rolling::run_reshape(seed),
             "widening" => world::widening::run(seed),
             "churning" => churning(seed),

@@ -103,7 +103,11 @@ pub(super) async fn unmoved(runtime: &SimRuntime, shared: &Rc<Shared>) -> Option
         let assignment =
             store.registers().current_assignment().await.map_err(|error| error.to_string())?;
         if let Some(left) = overflow::remaining(&store).await.map_err(|error| error.to_string())? {
-            return Err(format!("an overflow record is left: {left:?}"));
+            let shares =
+                Vec::from_iter(store.sets().indexes().map(|it| assignment.share_bytes(it)));
+            return Err(format!(
+                "an overflow record is left: {left:?}; shares in bytes: {shares:?}"
+            ));
         }
         let counts = assignment.counts();
         let has_ended = !assignment.has_moves_left()

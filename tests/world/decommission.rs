@@ -133,10 +133,11 @@ pub(super) async fn command<F: Future<Output = Result<(), PoolError>> + 'static>
     client: &mut Client,
     delay: Duration,
     may_lack_space: bool,
-    give: impl Fn(SimStore) -> F + Copy + 'static,
+    give: impl Fn(SimStore) -> F + Clone + 'static,
 ) {
     client.runtime.sleep(delay).await;
     loop {
+        let give = give.clone();
         match client.ask(move |store| async move { Ok(give(store).await) }).await.1 {
             Answer::Done(Ok(Ok(()) | Err(PoolError::AlreadyRemoved | PoolError::TooLate))) => {
                 return;

@@ -245,22 +245,30 @@ pub async fn differing_records(
     let hosts = Vec::from_iter(hosts.iter().filter(|((set, _), _)| sets.contains(set)));
     let is_of_deployment =
         |key: &Key| key.space() == Keyspace::System && key.bucket() == Incarnation::default();
-    let mut ballots = BTreeMap::<Key, Vec<_>>::new();
-    for ((set, position), (owner, host)) in &hosts {
-        let drive = Seen { owner, host, observer, set: *set, position: *position };
-        for key in keys(&drive).await.into_iter().filter(is_of_deployment) {
-            let request = Request::Digest { key: key.clone(), payload: false };
-            // A copy stores its ballots in the checksums field. A set's own keys leave it empty.
-            if let Some(Reply::Digest(digest)) = drive.ask(request).await
-                && let Some(stored) = head(&digest).map(Record::checksums)
-                && !stored.is_empty()
-            {
-                ballots.entry(key).or_default().push(stored);
-            }
-        }
+    let drives = Vec::from_iter(hosts.iter().map(|((set, position), (owner, host))| Seen {
+        owner,
+        host,
+        observer,
+        set: *set,
+        position: *position,
+    }));
+    let mut all = BTreeSet::new();
+    for drive in &drives {
+        all.extend(keys(drive).await.into_iter().filter(is_of_deployment));
     }
-    ballots.retain(|_, all| all.len() < hosts.len() || all.iter().any(|one| *one != all[0]));
-    ballots.into_keys().collect()
+    let mut differing = Vec::new();
+    for key in all {
+        let ballots_on = async |drive: &Seen<'_>| {
+            let request = Request::Digest { key: key.clone(), payload: false };
+            let Some(Reply::Digest(digest)) = drive.ask(request).await else { return None };
+            // A copy stores its ballots in the checksums field. A set's own keys leave it empty.
+            head(&digest).map(Record::checksums).filter(|stored| !stored.is_empty())
+        };
+        // A worker may rewrite its record more often than slow drives can be asked one after another.
+        let ballots = join_all(drives.iter().map(&ballots_on)).await;
+        differing.extend(ballots.iter().any(|one| *one != ballots[0]).then_some(key));
+    }
+    differing
 }
 
 /// The bucket incarnations that have a live key, according to one drive of each set (I15).

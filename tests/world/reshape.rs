@@ -3,6 +3,7 @@
 //!
 //! [`super::rolling`] has the reshapes by a rolling restart.
 
+use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -117,9 +118,17 @@ pub(super) async fn follow(store: SimStore, delay: Duration) {
     }
 }
 
+/// What the two tasks of the operator share.
+#[derive(Default)]
+struct Limiting {
+    /// The true size of the drives in the plan, once it may have been changed.
+    real_bytes: Cell<Option<u64>>,
+    is_cancelling: Cell<bool>,
+}
+
 /// Has the copies wait as on nearly full drives, but without refusing clients. For a while it enlarges the drives
 /// in the plan, so that the margin takes all but a little of the free space.
-async fn limit_room(mut client: Client, seed: u64) {
+async fn limit_room(mut client: Client, seed: u64, limiting: Rc<Limiting>) {
     let mut prng = Prng::new(seed);
     let real_bytes = loop {
         client.runtime.sleep(STEP_INTERVAL).await;
@@ -131,6 +140,7 @@ async fn limit_room(mut client: Client, seed: u64) {
             _ => {}
         }
     };
+    limiting.real_bytes.set(Some(real_bytes));
     for turn in (0..TURNS_WITH_LITTLE_ROOM).rev() {
         // Copies always leave 1/128 of a drive free for one source, and 1/64 or more for the others.
         let (room, factor) =
@@ -139,14 +149,21 @@ async fn limit_room(mut client: Client, seed: u64) {
             0 => real_bytes,
             _ => real_bytes.max(free.saturating_sub(room) * factor),
         };
-        let resize = move |store| resize(store, size);
+        let limiting = Rc::clone(&limiting);
+        let resize = move |store| resize(store, Rc::clone(&limiting), size);
         decommission::command(&mut client, Duration::ZERO, false, resize).await;
         client.runtime.sleep(prng.duration(Duration::ZERO..Duration::from_secs(6))).await;
     }
 }
 
 /// Changes the size of the drives in the plan. `size` gets the free bytes of the fullest drive that receives data.
-async fn resize(store: SimStore, size: impl FnOnce(u64) -> u64) -> Result<(), PoolError> {
+///
+/// The start of a move and its cancellation give the sets their shares by that size, for good. They get the true one.
+async fn resize(
+    store: SimStore,
+    limiting: Rc<Limiting>,
+    size: impl FnOnce(u64) -> u64,
+) -> Result<(), PoolError> {
     let store = store.for_records();
     let read = store.values().get_for_update(RESHAPE_RECORD).await?;
     let mut plan: Reshape =
@@ -158,7 +175,13 @@ async fn resize(store: SimStore, size: impl FnOnce(u64) -> u64) -> Result<(), Po
     for set in plan.direction().1.sets.clone() {
         drives.extend(store.rebalancer().statuses(SetIndex(set)).await);
     }
-    let bytes = size(drives.iter().map(|drive| drive.free_bytes).min().unwrap_or(0));
+    let assignment = store.registers().current_assignment().await?;
+    let has_shares = assignment.is_leaving(SetIndex(plan.direction().0.sets.start))
+        && (plan.phase == ReshapePhase::Reverting || !limiting.is_cancelling.get());
+    let bytes = match has_shares {
+        true => size(drives.iter().map(|drive| drive.free_bytes).min().unwrap_or(0)),
+        false => limiting.real_bytes.get().expect("it is noted first"),
+    };
     (plan.old.drive_bytes, plan.new.drive_bytes, plan.revision) = (bytes, bytes, plan.revision + 1);
     Ok(store.values().update(read, Some(to_json(&plan))).await?)
 }
@@ -188,8 +211,11 @@ pub(super) struct Operator(oneshot::Receiver<()>);
 
 impl Operator {
     pub(super) fn start(scenario: Scenario, mut client: impl FnMut() -> Client) -> Self {
-        let (mut client, limiting) =
-            (client(), scenario.little_room.map(|seed| limit_room(client(), seed)));
+        let state = Rc::new(Limiting::default());
+        let (mut client, limiting) = (
+            client(),
+            scenario.little_room.map(|seed| limit_room(client(), seed, Rc::clone(&state))),
+        );
         let (sender, done) = oneshot::channel();
         let cancel = async |store: SimStore| {
             let rebalancer = store.for_records().rebalancer();
@@ -209,7 +235,14 @@ impl Operator {
         client.runtime.clone().spawn(async move {
             let cancelling = async {
                 if let Some(delay) = scenario.cancels_after {
-                    decommission::command(&mut client, delay, false, cancel).await;
+                    client.runtime.sleep(delay).await;
+                    state.is_cancelling.set(true);
+                    if let Some(real_bytes) = state.real_bytes.get() {
+                        let restore =
+                            move |store| resize(store, Rc::clone(&state), move |_| real_bytes);
+                        decommission::command(&mut client, Duration::ZERO, false, restore).await;
+                    }
+                    decommission::command(&mut client, Duration::ZERO, false, cancel).await;
                 }
             };
             join(cancelling, OptionFuture::from(limiting)).await;

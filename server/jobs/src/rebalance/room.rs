@@ -12,7 +12,6 @@ use std::time::Duration;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::units::SetIndex;
-use basalt_store::api::StorageClass;
 use basalt_store::error::Result;
 use basalt_store::staging::space::reserve_bytes;
 
@@ -94,11 +93,6 @@ impl Limits {
     }
 }
 
-fn data_drives(rebalancer: &Rebalancer, set: SetIndex) -> u64 {
-    let sets = rebalancer.store.sets();
-    sets.drive_count(set) as u64 - u64::from(sets.parity(set, StorageClass::Standard))
-}
-
 impl Room {
     pub(super) fn new() -> Self {
         let (reshaped, yields_on, sets, refused, copies) = Default::default();
@@ -150,7 +144,7 @@ impl Room {
 
     /// Whether a payload of `bytes` may exceed what clients leave free on a reshaped `set`.
     pub(super) fn is_large(&self, rebalancer: &Rebalancer, set: SetIndex, bytes: u64) -> bool {
-        let data = data_drives(rebalancer, set);
+        let data = rebalancer.data_drives(set);
         self.reshaped
             .as_ref()
             .is_some_and(|it| bytes / data > reserve_bytes(it.drive_bytes, data) / 2)
@@ -164,7 +158,7 @@ impl Room {
         bytes: u64,
     ) -> bool {
         let limits = self.limits(rebalancer, set, MEASUREMENT_LIFETIME).await;
-        bytes.div_ceil(data_drives(rebalancer, set)) <= limits.shared
+        bytes.div_ceil(rebalancer.data_drives(set)) <= limits.shared
     }
 
     /// Grants between `least` and `most` bytes on `set`. It waits for the space that other copies free.
@@ -174,7 +168,7 @@ impl Room {
         set: SetIndex,
         (least, most): (u64, u64),
     ) -> Option<Grant> {
-        let (data, clock) = (data_drives(rebalancer, set), rebalancer.store.runtime());
+        let (data, clock) = (rebalancer.data_drives(set), rebalancer.store.runtime());
         let (least, mut lifetime) = (least.div_ceil(data).max(1), MEASUREMENT_LIFETIME);
         loop {
             let limits = self.limits(rebalancer, set, lifetime).await;
@@ -227,7 +221,7 @@ impl Room {
         let limits = match drives.iter().map(|drive| drive.free_bytes).min() {
             Some(free) if drives.len() >= sets.quorums(set).accept => {
                 let drive_bytes = planned.map_or(reported, |it| it.drive_bytes);
-                let reserve = reserve_bytes(drive_bytes, data_drives(rebalancer, set));
+                let reserve = reserve_bytes(drive_bytes, rebalancer.data_drives(set));
                 Limits::of(free, (drive_bytes, reserve), self.yields_on.contains(&set))
                     .less(before.max(running()))
             }
