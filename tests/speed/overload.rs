@@ -229,7 +229,11 @@ fn puts_on_hard_disks() {
 
 #[test]
 fn mixed_requests_on_hard_disks() {
-    sweep(&hard_disks("mixed requests on hard disks", Work::Mixed, 128));
+    // Over 20 s, the rate of this mix varies by a tenth from one seed to the next.
+    sweep(&Case {
+        period: 60 * SECOND,
+        ..hard_disks("mixed requests on hard disks", Work::Mixed, 128)
+    });
 }
 
 #[test]

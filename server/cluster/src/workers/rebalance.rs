@@ -7,6 +7,7 @@ mod overflow;
 mod releases;
 
 use std::cell::RefCell;
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ use basalt_jobs::{Jobs, LogMoveProgress, MoveStart, Obstacle, PayloadMoveProgres
 use basalt_store::placement::assignment::{Assignment, Move};
 use basalt_store::warnings::Warning;
 use basalt_store::{Result, Store, set_name};
-use futures_util::future::join3;
+use futures_util::future::{Either, join3, select};
 
 use crate::positions::first_online_drive_of_deployment;
 use crate::runner::{
@@ -38,6 +39,7 @@ const STALLED: Backoff = Backoff::new(BUSY_INTERVAL, Duration::from_secs(30));
 const OFFLINE_DRIVE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Between two lines about progress.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
+const OWNER_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const SAVE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Returns at once if there has only ever been one pool.
@@ -68,6 +70,16 @@ pub(super) async fn run(runner: Runner, store: Store, set: SetIndex, ownership: 
     let returning = runner.clone().task(Scope::Set(set), ownership.clone(), |_| returning);
     let task = runner.task(Scope::Set(set), ownership, |_| worker);
     join3(task, returning, save_totals_forever(&store, set, &moved)).await;
+}
+
+/// A pass may take days, and two nodes that make it at once would each report only a part of the progress.
+async fn await_other_owner(context: &Context, clock: &impl Clock) {
+    let mut refusals = 0;
+    // One check may fail because a drive was slow.
+    while refusals < 2 {
+        clock.sleep(OWNER_CHECK_INTERVAL).await;
+        refusals = if context.is_owner().await { 0 } else { refusals + 1 };
+    }
 }
 
 /// Writes what has moved whenever that has changed. It goes on beside the work, whose walks may take days.
@@ -136,7 +148,15 @@ impl Worker for SetRebalancer {
     }
 
     async fn step(&mut self, context: &Context) -> StepResult {
-        let activity = self.advance(context.reporter()).await;
+        let (clock, reporter) = (self.store.runtime().clone(), context.reporter());
+        let activity = {
+            let advancing = Box::pin(self.advance(reporter));
+            match select(advancing, pin!(await_other_owner(context, &clock))).await {
+                Either::Left((activity, _)) => Some(activity),
+                Either::Right(_) => None,
+            }
+        };
+        let Some(activity) = activity else { return Ok(self.skip().await) };
         let failure = activity.as_ref().err().map(|error| Obstacle::Interrupted(error.to_string()));
         let obstacle = self.obstacle.take().or(failure.filter(|_| self.is_interrupted));
         self.was_held_up = obstacle.is_some();

@@ -146,7 +146,7 @@ impl Rebalancer {
     }
 
     /// Takes over every log of an open move that is still on the source. Calls `progress` after
-    /// each page. If every drive replied, the move ends, except for the range of partitions in
+    /// each of them, and after each page. If every drive replied, the move ends, except for the range of partitions in
     /// which keys failed.
     ///
     /// Every drive must reply, because a single drive may hold a write that began before the move
@@ -167,29 +167,31 @@ impl Rebalancer {
         let mut after: Option<Key> = None;
         loop {
             let ScanPage { keys, next, unheard } = self.scan_page(one.from, after).await?;
-            walked.keys += keys.len() as u64;
             walked.unheard |= unheard;
 
             let moving: Vec<_> =
                 keys.iter().filter_map(|key| Some((key, partition_of(key)?))).collect();
-            walked.moving += moving.len() as u64;
+            walked.keys += (keys.len() - moving.len()) as u64;
             let job = Job { from: one.from, to: Some(one.to), bytes: 0, share_min: 0.0 };
-            let turns = stream::iter(&moving).then(async |(key, _)| (key, self.admit(job).await));
-            let taking = turns.map(|(key, turn)| async move {
+            let turns = stream::iter(moving).then(async |key| (key, self.admit(job).await));
+            let taking = turns.map(|((key, partition), turn)| async move {
                 let _turn = turn;
-                self.end_at_source(one, key).await
+                let Err(error) = self.end_at_source(one, key).await else {
+                    return (partition, None);
+                };
+                self.store.registers().report_skipped_key("rebalance", key, &error).await;
+                (partition, Some(self.obstacle_of(key, &error).await))
             });
-            let taken: Vec<_> = taking.buffered(usize::MAX).collect().await;
-            for (&(key, partition), taken) in moving.iter().zip(taken) {
+            let mut taken = Box::pin(taking.buffered(usize::MAX));
+            while let Some((partition, obstacle)) = taken.next().await {
+                (walked.keys, walked.moving) = (walked.keys + 1, walked.moving + 1);
                 *counts.entry(partition).or_default() += 1;
-                if let Err(error) = taken {
+                if let Some(obstacle) = obstacle {
                     walked.failed += 1;
                     failed.insert(partition);
-                    self.store.registers().report_skipped_key("rebalance", key, &error).await;
-                    if walked.obstacle.is_none() {
-                        walked.obstacle = Some(self.obstacle_of(key, &error).await);
-                    }
+                    walked.obstacle.get_or_insert(obstacle);
                 }
+                progress(walked.clone());
             }
             progress(walked.clone());
             match next {

@@ -5,9 +5,9 @@ use basalt_engine::record::PAYLOADS_INLINE_MAX;
 use basalt_engine::seam::Clock;
 use basalt_engine::units::{BlockCount, SetIndex};
 use basalt_store::testing::{free_orphans, settle_all};
-use basalt_store::{BytesSource, Error, NewUpload, Store, VersionName};
+use basalt_store::{BytesSource, Error, NewUpload, Store, VersionName, Versioning};
 use bytes::Bytes;
-use futures_util::future::join;
+use futures_util::future::{join, join_all};
 
 use super::decommission_tests::{
     BUCKET, LENGTH, begin_upload, complete, get, keys_on, put, request, run,
@@ -166,4 +166,29 @@ fn small_drives_are_searched_to_the_end_for_their_largest_payload() {
         let largest = store.rebalancer().largest_payload(0..1).await.unwrap();
         assert_eq!((largest.is_partial, largest.bytes), (false, 300_000));
     });
+}
+
+#[test]
+fn a_version_that_a_client_replaces_during_its_move_is_not_reported_as_unreadable() {
+    for seed in 0..4 {
+        run(seed, 2, LENGTH, async |store, client| {
+            let (buckets, body) = (client.buckets(), || Bytes::from(vec![1; 40_000]));
+            buckets
+                .set_versioning(BUCKET, Versioning::Suspended, Default::default())
+                .await
+                .unwrap();
+            let keys = Vec::from_iter(keys_on(&store, 0).take(12));
+            join_all(keys.iter().map(|key| put(&client, key, body()))).await;
+            move_keys(&store).await;
+            let overwrite = async |key| {
+                for _ in 0..8 {
+                    put(&client, key, body()).await;
+                }
+            };
+            let rebalancer = store.for_records().rebalancer();
+            let moving = rebalancer.rebalance_payloads(OLD, drop);
+            let (moved, _) = join(moving, join_all(keys.iter().map(&overwrite))).await;
+            assert_eq!(moved.unwrap().obstacle, None);
+        });
+    }
 }

@@ -136,7 +136,9 @@ fn a_small_object_moves_with_few_drive_requests() {
         }
         let one = open_next_move(&store).await;
         store.test_mailbox().requests.take();
-        let keys = store.rebalancer().move_logs(&one, drop).await.unwrap().ended;
+        let mut reports = 0;
+        let keys = store.rebalancer().move_logs(&one, |_| reports += 1).await.unwrap().ended;
+        assert!(reports >= keys, "the status shows every key that has moved");
         let moved = store.rebalancer().rebalance_payloads(one.from, drop).await.unwrap();
         assert!(keys > 100 && moved.ended == keys, "{keys} keys, {moved:?}");
 

@@ -207,6 +207,11 @@ impl Rebalancer {
         let is_done = match Box::pin(copying).await {
             Ok(true) => !payloads.iter().any(is_due),
             Ok(false) => return Ok(false),
+            Err(Error::Unreadable { .. })
+                if self.is_current(home, key, record).await == Ok(false) =>
+            {
+                return Ok(false);
+            }
             // A version that keeps failing must not hold the room that the copies of the others take.
             Err(error) => {
                 match self.note_failure(pass, key, &error).await {
@@ -238,6 +243,12 @@ impl Rebalancer {
         self.are_copies_safe(pass, (home, key, &current), payloads).await
     }
 
+    /// Whether `key` still has `record`. The payloads of one that a client has replaced are freed, not damaged.
+    async fn is_current(&self, home: SetIndex, key: &Key, record: &Record) -> Result<bool> {
+        let now = Box::pin(self.store.registers().read_key(home, key)).await?;
+        Ok(now.head().is_some_and(|(_, it)| it.operation() == record.operation()))
+    }
+
     /// Whether every drive has its part of the version in `key` and of these payloads.
     async fn are_copies_safe(
         &self,
@@ -265,7 +276,9 @@ impl Rebalancer {
         let Some(set) = incomplete else { return Ok(true) };
         if !self.has_all_drives(set).await {
             pass.note(Obstacle::Drive(set));
-        } else if !self.store.sets().are_within_reach(payloads.into_iter()).await {
+        } else if !self.store.sets().are_within_reach(payloads.into_iter()).await
+            && self.is_current(home, key, record).await?
+        {
             self.note_failure(pass, key, &Error::Unreadable { set, short_by: 1 }).await;
         }
         Ok(false)
@@ -387,13 +400,7 @@ impl Rebalancer {
                 self.replace_record(home, version, contents, overflows).await?
             }
             // The drives do not keep a payload for this reader.
-            Err(error @ Error::Unreadable { .. }) => {
-                let now = self.store.registers().read_key(home, key).await?;
-                if now.head().is_some_and(|(_, it)| it.operation() == record.operation()) {
-                    return Err(error);
-                }
-                None
-            }
+            Err(Error::Unreadable { .. }) if !self.is_current(home, key, record).await? => None,
             Err(error) => return Err(error),
         };
         if let Some(names) = upload {
