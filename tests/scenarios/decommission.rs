@@ -1,11 +1,16 @@
 //! Decommissions with a drive that has failed for good, and pauses a rebalance.
 
+use std::num::NonZero;
 use std::time::Duration;
 
+use basalt_cluster::workers::rebalance::moved::RebalanceTotals;
+use basalt_engine::level::FeatureLevel;
+use basalt_engine::sim::Latency;
 use basalt_engine::units::SetIndex;
 use basalt_jobs::Jobs;
 use basalt_world::node::Growth;
-use basalt_world::scripted::{ScriptedCluster, Setting, tell};
+use basalt_world::processes;
+use basalt_world::scripted::{BUCKET, ScriptedCluster, Setting, tell};
 
 const KEYS: usize = 30;
 const BYTES: usize = 70_000;
@@ -85,5 +90,48 @@ fn a_new_pool_with_a_failed_drive_is_removed_before_its_rebalance_has_ended() {
         );
         cluster.store().rebalancer().start_decommission(1..2).await.unwrap();
         assert!(is_removed_after(cluster, 1, 12).await);
+    });
+}
+
+#[test]
+fn the_progress_of_a_move_is_true_after_its_node_was_frozen() {
+    const OBJECTS: usize = 100;
+    const LARGE: usize = 270_000;
+    let slow = Duration::from_millis(100)..Duration::from_millis(110);
+    let setting = Setting {
+        nodes: 4,
+        frames: true,
+        growth: Growth { sets: 1, after: Duration::ZERO },
+        segments: 1000,
+        latency: Latency { flush: slow, slow_ppm: 0, ..Latency::default() },
+        first_level: FeatureLevel::NEWEST,
+        ..Setting::default()
+    };
+    tell(1, setting, async |cluster: &ScriptedCluster| {
+        cluster.restart().await;
+        cluster.pass(MINUTE).await;
+        let store = cluster.store();
+        let is_on_first = |key: &String| store.registers().place(BUCKET, key.as_bytes()).set.0 == 0;
+        for key in (0..).map(|it: u32| it.to_string()).filter(is_on_first).take(OBJECTS) {
+            cluster.put(&key, LARGE).await.unwrap();
+        }
+        for store in cluster.shared.serving().iter().flat_map(|node| &node.stores) {
+            store.payload_io().set_drive_workers(NonZero::new(1));
+        }
+        store.rebalancer().start_decommission(0..1).await.unwrap();
+        cluster.pass(MINUTE / 3).await;
+        processes::pause(&cluster.machine, &cluster.world, 0, MINUTE / 4);
+        cluster.pass(MINUTE / 2).await;
+
+        let mut shares = Vec::new();
+        while !store.sets().removed().contains(SetIndex(0)) {
+            assert!(shares.len() < 2000, "the move does not end");
+            let assignment = store.registers().current_assignment().await.unwrap();
+            let totals = RebalanceTotals::read(&store, SetIndex(0), &assignment).await.unwrap();
+            shares.push(totals.bytes as f64 / (OBJECTS * LARGE) as f64);
+            cluster.pass(MINUTE / 120).await;
+        }
+        assert!(shares.len() > 20 && shares.is_sorted(), "{shares:.2?}");
+        assert!((0.85..1.15).contains(shares.last().unwrap()), "{shares:.2?}");
     });
 }
