@@ -8,6 +8,7 @@ use basalt_engine::level::FeatureLevel;
 use basalt_engine::sim::Latency;
 use basalt_engine::units::SetIndex;
 use basalt_jobs::Jobs;
+use basalt_store::Store;
 use basalt_world::node::Growth;
 use basalt_world::processes;
 use basalt_world::scripted::{BUCKET, ScriptedCluster, Setting, tell};
@@ -93,10 +94,16 @@ fn a_new_pool_with_a_failed_drive_is_removed_before_its_rebalance_has_ended() {
     });
 }
 
-#[test]
-fn the_progress_of_a_move_is_true_after_its_node_was_frozen() {
-    const OBJECTS: usize = 100;
-    const LARGE: usize = 270_000;
+const OBJECTS: usize = 100;
+const LARGE: usize = 270_000;
+
+async fn totals_on(store: &Store) -> RebalanceTotals {
+    let assignment = store.registers().current_assignment().await.unwrap();
+    RebalanceTotals::read(store, SetIndex(0), &assignment).await.unwrap()
+}
+
+/// Runs `story` 20 s into a decommission that copies one object at a time to slow drives.
+fn during_slow_move(story: impl AsyncFnOnce(&ScriptedCluster, Store) + 'static) {
     let slow = Duration::from_millis(100)..Duration::from_millis(110);
     let setting = Setting {
         nodes: 4,
@@ -107,7 +114,7 @@ fn the_progress_of_a_move_is_true_after_its_node_was_frozen() {
         first_level: FeatureLevel::NEWEST,
         ..Setting::default()
     };
-    tell(1, setting, async |cluster: &ScriptedCluster| {
+    tell(1, setting, async move |cluster: &ScriptedCluster| {
         cluster.restart().await;
         cluster.pass(MINUTE).await;
         let store = cluster.store();
@@ -120,15 +127,41 @@ fn the_progress_of_a_move_is_true_after_its_node_was_frozen() {
         }
         store.rebalancer().start_decommission(0..1).await.unwrap();
         cluster.pass(MINUTE / 3).await;
+        story(cluster, store).await;
+    });
+}
+
+#[test]
+fn an_offline_drive_is_no_obstacle_once_it_has_returned() {
+    during_slow_move(async |cluster: &ScriptedCluster, store| {
+        let drive = &cluster.machine.places[1][2];
+        drive.unplug();
+        cluster.pass(5 * MINUTE).await;
+        let held_up = totals_on(&store).await;
+        assert!(held_up.obstacle.is_some_and(|it| it.contains("offline")));
+        drive.plug_in();
+        let mut totals = totals_on(&store).await;
+        for _ in 0..600 {
+            if totals.bytes >= held_up.bytes + 30 * LARGE as u64 {
+                return assert_eq!(totals.obstacle, None);
+            }
+            cluster.pass(MINUTE / 120).await;
+            totals = totals_on(&store).await;
+        }
+        panic!("the move does not continue: {totals:?}");
+    });
+}
+
+#[test]
+fn the_progress_of_a_move_is_true_after_its_node_was_frozen() {
+    during_slow_move(async |cluster: &ScriptedCluster, store| {
         processes::pause(&cluster.machine, &cluster.world, 0, MINUTE / 4);
         cluster.pass(MINUTE / 2).await;
 
         let mut shares = Vec::new();
         while !store.sets().removed().contains(SetIndex(0)) {
             assert!(shares.len() < 2000, "the move does not end");
-            let assignment = store.registers().current_assignment().await.unwrap();
-            let totals = RebalanceTotals::read(&store, SetIndex(0), &assignment).await.unwrap();
-            shares.push(totals.bytes as f64 / (OBJECTS * LARGE) as f64);
+            shares.push(totals_on(&store).await.bytes as f64 / (OBJECTS * LARGE) as f64);
             cluster.pass(MINUTE / 120).await;
         }
         assert!(shares.len() > 20 && shares.is_sorted(), "{shares:.2?}");

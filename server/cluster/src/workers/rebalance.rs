@@ -7,7 +7,6 @@ mod overflow;
 mod releases;
 
 use std::cell::RefCell;
-use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -60,6 +59,7 @@ pub(super) async fn run(runner: Runner, store: Store, set: SetIndex, ownership: 
         obstacle: None,
         data_obstacle: None,
         overflow_obstacle: Rc::clone(&overflow_obstacle),
+        shown_offline: None,
         was_held_up: false,
         has_resumed: false,
         released: RecentReleases::default(),
@@ -80,6 +80,23 @@ async fn await_other_owner(context: &Context, clock: &impl Clock) {
         clock.sleep(OWNER_CHECK_INTERVAL).await;
         refusals = if context.is_owner().await { 0 } else { refusals + 1 };
     }
+}
+
+/// Takes the obstacle off the status once the `offline` set has all its drives, without waiting for the end of
+/// the pass. It never returns.
+async fn withdraw_when_online(
+    store: &Store,
+    offline: Option<SetIndex>,
+    moved: &RefCell<Option<RebalanceTotals>>,
+) {
+    while let Some(set) = offline {
+        store.runtime().sleep(SAVE_INTERVAL).await;
+        if store.rebalancer().has_all_drives(set).await {
+            moved.borrow_mut().iter_mut().for_each(|totals| totals.obstacle = None);
+            break;
+        }
+    }
+    std::future::pending().await
 }
 
 /// Writes what has moved whenever that has changed. It goes on beside the work, whose walks may take days.
@@ -121,6 +138,8 @@ pub(super) struct SetRebalancer {
     obstacle: Option<Obstacle>,
     data_obstacle: Option<Obstacle>,
     overflow_obstacle: Rc<RefCell<Option<Obstacle>>>,
+    /// The set whose offline drives the status names.
+    shown_offline: Option<SetIndex>,
     /// Whether the last step had an obstacle of its own, so that this one probably repeats its scan.
     was_held_up: bool,
     /// Whether the totals are the stored ones, which may lack what had moved just before a crash.
@@ -149,9 +168,18 @@ impl Worker for SetRebalancer {
 
     async fn step(&mut self, context: &Context) -> StepResult {
         let (clock, reporter) = (self.store.runtime().clone(), context.reporter());
+        if let Some(Obstacle::Drive(set)) = self.data_obstacle
+            && self.store.rebalancer().has_all_drives(set).await
+        {
+            self.data_obstacle = None;
+        }
+        let (store, moved) = (self.store.clone(), Rc::clone(&self.moved));
+        let withdrawing = withdraw_when_online(&store, self.shown_offline, &moved);
         let activity = {
             let advancing = Box::pin(self.advance(reporter));
-            match select(advancing, pin!(await_other_owner(context, &clock))).await {
+            let watching =
+                select(Box::pin(await_other_owner(context, &clock)), Box::pin(withdrawing));
+            match select(advancing, watching).await {
                 Either::Left((activity, _)) => Some(activity),
                 Either::Right(_) => None,
             }
@@ -163,7 +191,10 @@ impl Worker for SetRebalancer {
         // Only in a reshape does the source free space on the destination's drives.
         let is_releasing = self.released.bytes(self.store.runtime().now()) > 0
             && self.store.stager().expects_reshape();
-        let obstacle = obstacle.max(self.data_obstacle.clone()).map(|it| it.describe(is_releasing));
+        let obstacle = obstacle.max(self.data_obstacle.clone());
+        self.shown_offline =
+            if let Some(Obstacle::Drive(set)) = obstacle { Some(set) } else { None };
+        let obstacle = obstacle.map(|it| it.describe(is_releasing));
         self.note(|moved| RebalanceTotals { obstacle, ..moved });
         if let (Err(error), false) =
             (&activity, std::mem::replace(&mut self.is_interrupted, activity.is_err()))
@@ -425,7 +456,8 @@ impl SetRebalancer {
             reporter.set_pass_position(walked.keys, report.all);
             let left_ms = report.left_ms(now(), walked.keys);
             self.note(|moved| RebalanceTotals {
-                keys_of_open_move: walked.moving - walked.failed,
+                // A repeated scan counts the same keys again.
+                keys_of_open_move: moved.keys_of_open_move.max(walked.moving - walked.failed),
                 failed_logs: moved.failed_logs.max(walked.failed),
                 advanced_ms: if self.was_held_up { moved.advanced_ms } else { self.now_ms() },
                 left_ms,
