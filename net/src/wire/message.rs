@@ -72,6 +72,8 @@ pub const VERSION_BEACON_TIME: u8 = 15;
 pub const VERSION_CONFIRMED_SETS: u8 = 15;
 /// From this version on, a drive can be asked not to keep a payload after a read.
 pub const VERSION_COPY_RUN: u8 = 15;
+/// From this version on, a drive frees no space for the write by which a move measures latency.
+pub const VERSION_PROBES: u8 = 15;
 pub const VERSION_OLDEST: u8 = FeatureLevel::Initial.message_version();
 const _: () = assert!(FeatureLevel::NEWEST.message_version() <= VERSION);
 

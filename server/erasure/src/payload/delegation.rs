@@ -143,8 +143,7 @@ impl PayloadIo {
         self.delegate(nodes, Job::Move(object.clone()), deadline).await;
     }
 
-    /// Whether any node that responds has had a client's request lately. A node of an earlier release
-    /// cannot say, and counts as having had one.
+    /// Whether any node that responds has had a client's request lately.
     pub async fn has_active_clients(&self) -> bool {
         if self.sets().node_has_clients() {
             return true;

@@ -14,6 +14,7 @@ use basalt_engine::abort_guard::AbortGuard;
 use basalt_engine::progress::Progress;
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::units::SetIndex;
+use basalt_net::wire::message::VERSION_PROBES;
 use basalt_store::Store;
 use basalt_store::payload::pacing::{Start, Starts};
 use basalt_store::repair::settle::LARGE_BYTES;
@@ -93,6 +94,13 @@ fn units(share: f64) -> u64 {
     ((share * WHOLE as f64) as u64).clamp(1, WHOLE)
 }
 
+async fn yields_to_clients(store: &Store) -> bool {
+    let payload_io = store.payload_io();
+    payload_io.chosen_drive_workers().is_none()
+        && store.sets().connected_peers_support(VERSION_PROBES)
+        && payload_io.has_active_clients().await
+}
+
 impl Rebalancer {
     /// Waits until `job` may start.
     pub(super) async fn admit(&self, job: Job) -> Turn {
@@ -157,9 +165,7 @@ impl MoveBudget {
             self.is_controlled.set(false);
         });
         while self.in_flight.get() > 0 || self.waiting.get() > 0 {
-            let payload_io = store.payload_io();
-            if payload_io.chosen_drive_workers().is_some() || !payload_io.has_active_clients().await
-            {
+            if !yields_to_clients(&store).await {
                 self.is_pause_due.set(false);
                 self.allow(WHOLE);
                 clock.sleep(CLIENT_CHECK_INTERVAL).await;

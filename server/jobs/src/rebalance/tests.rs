@@ -8,12 +8,14 @@ use basalt_engine::record::{
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::Clock;
 use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex, Slot};
+use basalt_net::wire::message::VERSION_PROBES;
 use basalt_store::placement::assignment::Move;
 use basalt_store::register::write::Write;
 use basalt_store::testing::{DRIVES, TestStore, WALL_START_MS, bare_record};
 use basalt_store::{BytesSource, Condition, Deletion, Error, Put, Store, Versioning};
 use bytes::Bytes;
 
+use super::budget::Job;
 use crate::Jobs;
 
 type Grown = Store;
@@ -148,6 +150,26 @@ fn a_small_object_moves_with_few_drive_requests() {
         let requests = store.test_mailbox().requests.take().into_values().sum::<usize>();
         assert!(requests <= (expected + 8) * keys as usize, "{requests} requests for {keys} keys");
     });
+}
+
+#[test]
+fn a_move_sends_no_probes_to_drives_of_an_earlier_release() {
+    let requests = |has_clients: bool, peer_version: u8| {
+        let world = TestStore::grown(3);
+        let store = world.store.for_records();
+        world.simulation.block_on(&world.runtime, async move {
+            store.sets().watch_peer_versions(move || Some(peer_version));
+            if has_clients {
+                store.sets().note_client_request();
+            }
+            store.test_mailbox().requests.take();
+            let job = Job { from: SetIndex(0), to: None, bytes: 0, share_min: 0.0 };
+            let _turn = store.rebalancer().admit(job).await;
+            store.test_mailbox().requests.take().into_values().sum::<usize>()
+        })
+    };
+    assert!(requests(true, VERSION_PROBES) > requests(false, VERSION_PROBES));
+    assert_eq!(requests(true, VERSION_PROBES - 1), requests(false, VERSION_PROBES));
 }
 
 #[test]
