@@ -102,8 +102,8 @@ async fn totals_on(store: &Store) -> RebalanceTotals {
     RebalanceTotals::read(store, SetIndex(0), &assignment).await.unwrap()
 }
 
-/// Runs `story` 20 s into a decommission that copies one object at a time to slow drives.
-fn during_slow_move(story: impl AsyncFnOnce(&ScriptedCluster, Store) + 'static) {
+/// Runs `story` at `delay` into a decommission that copies one object at a time to slow drives.
+fn during_slow_move(delay: Duration, story: impl AsyncFnOnce(&ScriptedCluster, Store) + 'static) {
     let slow = Duration::from_millis(100)..Duration::from_millis(110);
     let setting = Setting {
         nodes: 4,
@@ -126,14 +126,14 @@ fn during_slow_move(story: impl AsyncFnOnce(&ScriptedCluster, Store) + 'static) 
             store.payload_io().set_drive_workers(NonZero::new(1));
         }
         store.rebalancer().start_decommission(0..1).await.unwrap();
-        cluster.pass(MINUTE / 3).await;
+        cluster.pass(delay).await;
         story(cluster, store).await;
     });
 }
 
 #[test]
 fn an_offline_drive_is_no_obstacle_once_it_has_returned() {
-    during_slow_move(async |cluster: &ScriptedCluster, store| {
+    during_slow_move(MINUTE / 3, async |cluster: &ScriptedCluster, store| {
         let drive = &cluster.machine.places[1][2];
         drive.unplug();
         cluster.pass(5 * MINUTE).await;
@@ -153,8 +153,23 @@ fn an_offline_drive_is_no_obstacle_once_it_has_returned() {
 }
 
 #[test]
+fn the_count_of_moved_keys_does_not_fall_while_a_scan_is_repeated() {
+    during_slow_move(Duration::ZERO, async |cluster: &ScriptedCluster, store| {
+        cluster.machine.places[0][2].unplug();
+        let mut counts = Vec::new();
+        // The move repeats its scan for a minute, and then gives the drive up.
+        for _ in 0..240 {
+            let totals = totals_on(&store).await;
+            counts.push(totals.keys + totals.keys_of_open_move);
+            cluster.pass(MINUTE / 120).await;
+        }
+        assert!(counts.is_sorted() && counts.last() == Some(&(OBJECTS as u64)), "{counts:?}");
+    });
+}
+
+#[test]
 fn the_progress_of_a_move_is_true_after_its_node_was_frozen() {
-    during_slow_move(async |cluster: &ScriptedCluster, store| {
+    during_slow_move(MINUTE / 3, async |cluster: &ScriptedCluster, store| {
         processes::pause(&cluster.machine, &cluster.world, 0, MINUTE / 4);
         cluster.pass(MINUTE / 2).await;
 

@@ -37,7 +37,7 @@ pub(crate) fn message(
                 "totalSize": sum(|drive| drive.capacity_bytes),
                 "currentSize": sum(|drive| drive.free_bytes),
                 // Unlike the used space, this excludes journals, indexes and freed segments.
-                "bytesLeft": sum(|drive| drive.payload_bytes),
+                "bytesLeft": stored_bytes(places, sets, id),
                 "complete": false,
                 "failed": false,
                 "canceled": false,
@@ -93,6 +93,16 @@ fn add_progress(info: &mut Value, decommission: &Decommission, moves: &Rebalance
     }
 }
 
+/// The bytes of objects in a pool. An offline drive counts as holding the mean of the others in its set.
+fn stored_bytes(places: &DeploymentInventory, sets: &[SetState], pool: usize) -> u64 {
+    let numbers = places.pools[pool].set_numbers();
+    let of_set = |set: &SetState| {
+        let sum: u64 = set.drives.iter().map(|(_, drive)| drive.payload_bytes).sum();
+        Some(sum.checked_div(set.drives.len() as u64)? * set.data_drives as u64)
+    };
+    sets.iter().filter(|set| numbers.contains(&set.set.0)).filter_map(of_set).sum()
+}
+
 /// Sums a figure over a pool's online drives and subtracts the parity share.
 pub(crate) fn sum_without_parity(
     places: &DeploymentInventory,
@@ -130,4 +140,20 @@ pub(crate) fn sets_of(all: &str, parameters: &Parameters) -> Result<Range<u16>, 
     let mut pool: Value =
         serde_json::from_str(&named(all, parameters)?).expect("it was written here");
     Ok(serde_json::from_value(pool["sets"].take()).expect("it was written here"))
+}
+
+#[cfg(test)]
+mod tests {
+    use basalt_cluster::health::testing::drawn;
+    use basalt_cluster::layout::testing::places;
+
+    use super::*;
+
+    #[test]
+    fn the_bytes_left_do_not_fall_while_a_drive_is_offline() {
+        for drives in ["vvvv", "vv-v"] {
+            let pools = message(&places(2), &[drawn(drives)], None, WallMs(0));
+            assert_eq!(pools[0]["decommissionInfo"]["bytesLeft"], 2 * 600, "{drives}");
+        }
+    }
 }
