@@ -242,7 +242,7 @@ impl Operation {
 
     pub fn of(method: &Method, target: &Target, headers: &HeaderMap) -> Result<Self, S3Error> {
         let subresource = subresource(&target.query)?;
-        refuse_unknown_subresource(method, target.key.is_some(), &target.query)?;
+        refuse_unknown_subresource(method, target, subresource)?;
         let is_replication = replication::is_replication(headers);
         match is_replication {
             true => refuse_headers(&replication::other_headers(headers))?,
@@ -496,6 +496,7 @@ mod tests {
             ("DELETE", "/b?tagging", O::DeleteBucketTags),
             ("GET", "/b/k?tagging", O::GetObjectTags),
             ("GET", "/b/k?download", O::GetObject),
+            ("GET", "/b/k?tagging&1736290000", O::GetObjectTags),
             ("PUT", "/b/k?tagging", O::PutObjectTags),
             ("DELETE", "/b/k?tagging", O::DeleteObjectTags),
         ];
@@ -511,6 +512,8 @@ mod tests {
             ("PUT", "/b?website"),
             ("GET", "/b/k?torrent"),
             ("GET", "/b/k?annotation"),
+            ("GET", "/b/k?part&uploadId=u&partNumber=1"),
+            ("GET", "/b/k?tagging&history"),
             ("HEAD", "/b/k?annotation="),
             ("PUT", "/b/k?annotation=x"),
             ("GET", "/b/k?abac"),

@@ -64,14 +64,19 @@ const LATER_SUBRESOURCES: [&str; 7] = [
 ];
 
 /// Rejects an unknown parameter without a value, which may be a newer subresource. Ignoring it
-/// would read, change or delete the bucket or object itself. Object reads are exempt, because web
-/// pages append `?download` or a cache-busting number.
+/// would serve the request as another operation. Web pages append `?download` to the URL of an object,
+/// and a cache-busting number to any read of one, so those are ignored.
 pub(super) fn refuse_unknown_subresource(
     method: &Method,
-    is_object: bool,
-    query: &Query,
+    target: &Target,
+    subresource: Option<&str>,
 ) -> Result<(), S3Error> {
-    let may_mean_nothing = is_object && matches!(*method, Method::GET | Method::HEAD);
+    let query = &target.query;
+    let is_read = target.key.is_some() && matches!(*method, Method::GET | Method::HEAD);
+    let means_nothing = |name: &str| {
+        let is_word = name.bytes().all(|byte| byte.is_ascii_alphabetic() || byte == b'-');
+        is_read && (subresource.is_none() || !is_word || name == "download")
+    };
     let is_unknown = |one: &&Parameter| {
         let name = one.name.as_str();
         let is_signature = name.get(..2).is_some_and(|start| start.eq_ignore_ascii_case("x-"));
@@ -84,7 +89,7 @@ pub(super) fn refuse_unknown_subresource(
         {
             return true;
         }
-        one.value.is_empty() && !may_mean_nothing && !is_signature && !is_known
+        one.value.is_empty() && !means_nothing(name) && !is_signature && !is_known
     };
     match query.iter().find(is_unknown) {
         Some(one) => Err(S3Error::not_implemented(&format!("The subresource '{}'", one.name))),
