@@ -209,7 +209,7 @@ impl ConsoleRequest {
                 self.relay(&console_user, body).await
             }
             ("POST", "archive") => self.archive(console_user, body).await,
-            ("POST", "link") => self.link(&console_user),
+            ("POST", "link") => self.link(console_user).await,
             ("POST", "check") => self.check_policy(body).await,
             ("GET", "permissions") => self.permissions(&console_user).await,
             ("GET", "figures") => self.figures(&console_user).await,

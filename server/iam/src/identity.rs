@@ -41,7 +41,9 @@ use crate::providers::ldap;
 use cache::IamCache;
 use sessions::IssuedSessions;
 
-pub use delegation::{Delegator, TableGrant, VendedAccess, is_own_access_token};
+pub use delegation::{
+    Delegator, LINK_LIFETIME_MS_MAX, TableGrant, VendedAccess, is_own_access_token,
+};
 pub use key_renewal::KeyRenewal;
 pub use keyring::Keys;
 pub use ldap_sync::LdapSynced;

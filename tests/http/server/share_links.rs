@@ -1,9 +1,10 @@
 //! The console's share links.
 
+use basalt_fixture::admin::{ROOT, answer, put_sealed};
 use basalt_fixture::world::{Response, World, world};
 use basalt_s3::testing::{ACCESS, SECRET, TestRequest};
 use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE;
+use base64::engine::general_purpose::{URL_SAFE, URL_SAFE_NO_PAD};
 use serde_json::{Value, json};
 
 /// The console's port, as a container publishes it.
@@ -16,8 +17,12 @@ fn request(method: &'static str, target: &str) -> TestRequest {
 
 /// The path of a link to the key.
 fn share(world: &World, key: &str) -> String {
+    share_as(world, (ACCESS, SECRET), key)
+}
+
+fn share_as(world: &World, (name, secret): (&str, &str), key: &str) -> String {
     let call = |target: &str| request("POST", target).with("x-console-token", &"a".repeat(64));
-    let credentials = json!({ "name": ACCESS, "secret": SECRET }).to_string();
+    let credentials = json!({ "name": name, "secret": secret }).to_string();
     let session = world.send_to_console(&call("/api/session"), credentials.as_bytes());
     let cookie = session.header("set-cookie").split(';').next().expect("a cookie");
     let link = call(&format!("/api/link?to=%2Fbucket%2F{key}&seconds=60")).with("cookie", cookie);
@@ -42,6 +47,55 @@ fn a_link_uses_the_consoles_address_until_it_expires() {
     assert_eq!((range.status, range.text()), (206, "ha"));
     world.simulation.run_for(std::time::Duration::from_secs(61));
     assert_eq!(open(&world, &link).status, 403);
+}
+
+/// The presigned URL that a link wraps.
+fn unwrapped(link: &str) -> String {
+    let encoded = link.strip_prefix(PATH).expect("the console's link");
+    String::from_utf8(URL_SAFE_NO_PAD.decode(encoded).unwrap()).unwrap()
+}
+
+#[test]
+fn a_link_is_signed_with_a_key_of_its_own_once_all_nodes_accept_that() {
+    let world = world();
+    world.ask("PUT", "/bucket/notes", &[], b"shared");
+    for (peer_version, is_signed_by_root) in [(None, false), (Some(14), true)] {
+        world.store.sets().watch_peer_versions(move || peer_version);
+        let link = share(&world, "notes");
+        let by_root = format!("X-Amz-Credential={ACCESS}%2F");
+        assert_eq!(unwrapped(&link).contains(&by_root), is_signed_by_root);
+        assert_eq!(open(&world, &link).text(), "shared");
+    }
+}
+
+#[test]
+fn a_link_ends_with_the_access_of_its_maker() {
+    const ANN: (&str, &str) = ("ann", "ann-secret");
+    let set_user = |world: &World, secret: &str| {
+        let user = json!({ "secretKey": secret, "status": "enabled" });
+        assert_eq!(put_sealed(world, ROOT, ("PUT", "add-user?accessKey=ann"), &user).status, 200);
+    };
+    let attach = |world: &World, policy: &str| {
+        let call =
+            format!("set-user-or-group-policy?policyName={policy}&userOrGroup=ann&isGroup=false");
+        assert_eq!(answer(world, ROOT, ("PUT", &call), b"").status, 200);
+    };
+    let revoke = |world: &World| {
+        let call = "revoke-tokens/builtin?user=ann&fullRevoke=true";
+        assert!(answer(world, ROOT, ("POST", call), b"").status < 300);
+    };
+    let changes: [&dyn Fn(&World); 3] =
+        [&revoke, &|world| set_user(world, "another-secret"), &|world| attach(world, "writeonly")];
+    for change in changes {
+        let world = world().at_newest_level();
+        world.ask("PUT", "/bucket/notes", &[], b"shared");
+        set_user(&world, ANN.1);
+        attach(&world, "readonly");
+        let link = share_as(&world, ANN, "notes");
+        assert_eq!(open(&world, &link).text(), "shared");
+        change(&world);
+        assert!((400..404).contains(&open(&world, &link).status));
+    }
 }
 
 #[test]

@@ -4,6 +4,7 @@
 //! S3 URL is configured, a link therefore leads to the console and wraps a presigned URL, in the
 //! form that MinIO's console uses. That URL is served by this node, whichever host it names.
 
+use basalt_iam::identity::LINK_LIFETIME_MS_MAX;
 use basalt_s3::error::{Code, S3Error};
 use basalt_s3::protocol::incoming::RawBody;
 use basalt_s3::protocol::response::set;
@@ -28,10 +29,13 @@ const ASKED: [&str; 4] = ["if-modified-since", "if-none-match", "if-range", "ran
 const DISPLAYED: [&str; 4] = ["image/", "audio/", "video/", "text/plain"];
 
 impl ConsoleRequest {
-    pub(super) fn link(&self, console_user: &ConsoleUser) -> Result<Reply, S3Error> {
-        let (uri, seconds) = (self.relayed_uri()?, self.number("seconds")?);
-        let (mut url, ends_ms) =
-            console_user.link(&self.url_of_s3()?, &uri, seconds, &self.server)?;
+    pub(super) async fn link(&self, console_user: ConsoleUser) -> Result<Reply, S3Error> {
+        let seconds = self.number("seconds")?.clamp(1, LINK_LIFETIME_MS_MAX / 1000);
+        let (base, uri) = (self.url_of_s3()?, self.relayed_uri()?);
+        let Some(signer) = self.link_signer(console_user, seconds).await? else {
+            return Ok(reply::no_session());
+        };
+        let (mut url, ends_ms) = signer.link(&base, &uri, seconds, &self.server)?;
         let endpoint = self.server.endpoint();
         if endpoint.public_url().is_none() {
             let asked = endpoint.origin_asked(&self.head.headers);
@@ -39,6 +43,22 @@ impl ConsoleRequest {
             url = format!("{console}{PATH}{}", BASE64.encode(url));
         }
         Ok(reply::json(&json!({ "url": url, "endsMs": ends_ms })))
+    }
+
+    /// The credentials that sign a link. `None` if the session has ended meanwhile.
+    async fn link_signer(
+        &self,
+        maker: ConsoleUser,
+        seconds: u64,
+    ) -> Result<Option<ConsoleUser>, S3Error> {
+        let identities = self.server.identities();
+        // Temporary credentials have a random secret already.
+        if maker.session.session_token.is_some() || !identities.all_nodes_accept_link_credentials()
+        {
+            return Ok(Some(maker));
+        }
+        let issued = identities.issue_for_link(&maker.session.access_key, seconds * 1000).await?;
+        Ok(issued.map(|issued| self.temporary_user(issued)))
     }
 
     pub(super) async fn download_shared(

@@ -145,7 +145,7 @@ impl ConsoleRequest {
                     ((&*page.purpose(), &*attempt), Target::parse("/", Some(&query))?.query);
                 let made =
                     self.server.token_service().end_for_console(sealed, &query, self.arrival).await;
-                made.map(|made| self.federated_user(made))
+                made.map(|made| self.temporary_user(made))
             }
         };
         self.account_for(&outcome).await;
@@ -173,12 +173,12 @@ impl ConsoleRequest {
                 let tokens = self.server.token_service();
                 let seconds = self.console.site.session_lifetime.seconds();
                 let made = tokens.ldap_console_sign_in(shown, seconds, self.arrival);
-                made.await?.map(|made| self.federated_user(made)).ok_or_else(wrong)
+                made.await?.map(|made| self.temporary_user(made)).ok_or_else(wrong)
             }
         }
     }
 
-    fn federated_user(&self, made: TemporaryCredentials) -> ConsoleUser {
+    pub(super) fn temporary_user(&self, made: TemporaryCredentials) -> ConsoleUser {
         let session = self.begin(made.access_key, Some(made.token));
         ConsoleUser { session, secret: made.secret, expires_ms: Some(made.expires_ms) }
     }

@@ -21,7 +21,6 @@ use crate::server::Server;
 /// Identifies the console's requests in traces. It has no dot, so it names no bucket below any
 /// domain.
 const OWN_HOST: &str = "console";
-const LINK_SECONDS_MAX: u64 = 7 * 24 * 3600;
 
 /// A user with a verified console session.
 pub(super) struct ConsoleUser {
@@ -62,7 +61,7 @@ impl ConsoleUser {
         seconds: u64,
         server: &Server,
     ) -> Result<(String, u64), S3Error> {
-        let (scope, seconds) = (scope(server), seconds.clamp(1, LINK_SECONDS_MAX));
+        let scope = scope(server);
         let mut query = format!(
             "X-Amz-Algorithm={ALGORITHM}&X-Amz-Credential={}&X-Amz-Date={}&X-Amz-Expires={seconds}\
              &X-Amz-SignedHeaders=host",

@@ -1,12 +1,14 @@
-//! The tokens of the Iceberg catalog: OAuth2 access tokens, and vended credentials for one table.
+//! Delegated tokens: the Iceberg catalog's OAuth2 access tokens and its vended credentials for one table,
+//! and the credentials that sign a share link.
 //!
-//! Neither holds any rights. Each names the credentials that obtained it, and these are looked up
+//! None holds any rights. Each names the credentials that obtained it, and these are looked up
 //! at every use. A token thus ends when they expire, are revoked or get another secret, and it never
 //! allows more than their policies do now. Nothing is stored.
 
 use std::rc::Rc;
 
 use basalt_engine::seam::Clock;
+use basalt_store::DAY_MS;
 use basalt_wire::secret::{ACCESS_KEY_CHARACTERS, SECRET_CHARACTERS, Secret, random_text};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
@@ -19,10 +21,15 @@ use super::subject::{Owner, Rights, Subject, parse};
 use super::{Identities, Result, TemporaryCredentials, temporary};
 use crate::policy::DENIAL;
 
-const LIFETIME_MS: u64 = 60 * 60 * 1000;
-/// The first fields of the two kinds of token. The signature covers them.
+const CATALOG_LIFETIME_MS: u64 = 60 * 60 * 1000;
+/// That of a presigned URL.
+pub const LINK_LIFETIME_MS_MAX: u64 = 7 * DAY_MS;
+/// Nodes with an earlier message version refuse the credentials of a link.
+const VERSION_LINK_CREDENTIALS: u8 = 15;
+/// The first fields of the kinds of token. The signature covers them.
 const BEARER: &str = "bearer";
 const VENDED: &str = "vended";
+const LINK: &str = "link";
 
 /// The verified credentials of the caller who obtains a token.
 #[derive(Clone, Debug)]
@@ -61,6 +68,9 @@ struct Claims {
     /// Only in vended credentials: their own access key, and their table.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     vended: Option<(String, TableGrant)>,
+    /// Only in the credentials of a link: their own access key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    link: Option<String>,
 }
 
 /// Whether an OAuth2 access token claims to come from this server, and not from an identity provider.
@@ -72,6 +82,10 @@ pub(super) fn is_vended(token: &str) -> bool {
     token.split_once('.').is_some_and(|(kind, _)| kind == VENDED)
 }
 
+pub(super) fn is_of_link(token: &str) -> bool {
+    token.split_once('.').is_some_and(|(kind, _)| kind == LINK)
+}
+
 impl Identities {
     /// Issues an OAuth2 access token, and returns it with its expiry. `None` if the access key is
     /// no longer valid.
@@ -81,8 +95,8 @@ impl Identities {
     ) -> LocalBoxFuture<'a, Result<Option<(String, u64)>>> {
         Box::pin(async move {
             let (keys, access_key) = (self.keys().await?, access_key.to_owned());
-            let claims =
-                self.claims_for(&Delegator { access_key, session_token: None }, &keys).await?;
+            let delegator = Delegator { access_key, session_token: None };
+            let claims = self.claims_for(&delegator, CATALOG_LIFETIME_MS, &keys).await?;
             Ok(claims.map(|claims| (sign(&keys, BEARER, &claims, None), claims.expires_ms)))
         })
     }
@@ -105,7 +119,8 @@ impl Identities {
     ) -> LocalBoxFuture<'a, Result<Option<TemporaryCredentials>>> {
         Box::pin(async move {
             let keys = self.keys().await?;
-            let Some(mut claims) = self.claims_for(delegator, &keys).await? else {
+            let Some(mut claims) = self.claims_for(delegator, CATALOG_LIFETIME_MS, &keys).await?
+            else {
                 return Ok(None);
             };
             let access_key = random_text(ACCESS_KEY_CHARACTERS);
@@ -118,6 +133,51 @@ impl Identities {
                 has_groups_in_token: false,
             }))
         })
+    }
+
+    pub fn all_nodes_accept_link_credentials(&self) -> bool {
+        self.store.sets().connected_peers_support(VERSION_LINK_CREDENTIALS)
+    }
+
+    /// Issues credentials that act as `access_key`, but whose secret is random. A link that they sign
+    /// cannot be used to test guesses of a password. `None` if the access key is no longer valid.
+    pub fn issue_for_link<'a>(
+        &'a self,
+        access_key: &'a str,
+        lifetime_ms: u64,
+    ) -> LocalBoxFuture<'a, Result<Option<TemporaryCredentials>>> {
+        assert!(lifetime_ms <= LINK_LIFETIME_MS_MAX);
+        Box::pin(async move {
+            let keys = self.keys().await?;
+            let delegator = Delegator { access_key: access_key.to_owned(), session_token: None };
+            let Some(claims) = self.claims_for(&delegator, lifetime_ms, &keys).await? else {
+                return Ok(None);
+            };
+            let access_key = random_text(ACCESS_KEY_CHARACTERS);
+            let claims = Claims { link: Some(access_key.clone()), ..claims };
+            Ok(Some(TemporaryCredentials {
+                secret: secret_of(&keys, &access_key),
+                access_key,
+                token: sign(&keys, LINK, &claims, None),
+                expires_ms: claims.expires_ms,
+                has_groups_in_token: false,
+            }))
+        })
+    }
+
+    pub(super) async fn look_up_link(
+        &self,
+        access_key: &str,
+        token: &str,
+    ) -> Result<Option<Subject>> {
+        let found = self.verify_delegation(LINK, token).await?;
+        let found = found.filter(|(claims, _)| claims.link.as_deref() == Some(access_key));
+        let Some((claims, maker)) = found else { return Ok(None) };
+        Ok(Some(Subject {
+            secret: secret_of(&*self.keys().await?, access_key),
+            expires_ms: Some(claims.expires_ms.min(maker.expires_ms.unwrap_or(u64::MAX))),
+            ..Subject::clone(&maker)
+        }))
     }
 
     /// A signature by which the catalog recognises a table that it has staged.
@@ -153,7 +213,12 @@ impl Identities {
         Ok(Some(Subject { vended, ..owner.by_derived_key(secret, bounds, Some(expires_ms)) }))
     }
 
-    async fn claims_for(&self, delegator: &Delegator, keys: &Keys) -> Result<Option<Claims>> {
+    async fn claims_for(
+        &self,
+        delegator: &Delegator,
+        lifetime_ms: u64,
+        keys: &Keys,
+    ) -> Result<Option<Claims>> {
         let Some(caller) = self.resolve(delegator, keys).await? else { return Ok(None) };
         let now_ms = self.store.runtime().wall().0;
         Ok(Some(Claims {
@@ -161,8 +226,9 @@ impl Identities {
             mark: caller.mark,
             // The clock that revoked the user's tokens may be ahead of this one.
             issued_ms: now_ms.max(caller.revoked_ms + 1),
-            expires_ms: (now_ms + LIFETIME_MS).min(caller.subject.expires_ms.unwrap_or(u64::MAX)),
+            expires_ms: (now_ms + lifetime_ms).min(caller.subject.expires_ms.unwrap_or(u64::MAX)),
             vended: None,
+            link: None,
         }))
     }
 
@@ -177,10 +243,11 @@ impl Identities {
         let delegator = Delegator { access_key: claims.delegator.clone(), session_token };
         // A later end is from a clock that was far ahead.
         let left_ms = claims.expires_ms.saturating_sub(self.store.runtime().wall().0);
+        let lifetime_ms = if kind == LINK { LINK_LIFETIME_MS_MAX } else { CATALOG_LIFETIME_MS };
         let is_valid = |caller: &ResolvedDelegator| {
             caller.mark == claims.mark
                 && claims.issued_ms > caller.revoked_ms
-                && (1..=LIFETIME_MS + basalt_store::DAY_MS).contains(&left_ms)
+                && (1..=lifetime_ms + DAY_MS).contains(&left_ms)
         };
         let caller = self.resolve(&delegator, &keys).await?.filter(is_valid);
         Ok(caller.map(|caller| (claims, caller.subject)))

@@ -14,7 +14,7 @@ use super::{Error, Identities, Result, VendedAccess};
 use crate::policy::{BUILTIN, ConditionValue, ConditionValues, DENIAL, Key, Policy, PolicyOwner};
 use crate::providers::FederatedUser;
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Subject {
     /// The user; root's name where the key is one of root's.
     pub name: String,

@@ -195,6 +195,9 @@ impl Identities {
             if delegation::is_vended(token) {
                 return self.look_up_vended(access_key, token).await;
             }
+            if delegation::is_of_link(token) {
+                return self.look_up_link(access_key, token).await;
+            }
             let keys = self.keys().await?;
             let token = match verified(&keys, token) {
                 None => match Box::pin(self.verify_site_token(token)).await? {

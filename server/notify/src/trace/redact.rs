@@ -8,6 +8,8 @@ use http::header::AUTHORIZATION;
 use super::Headers;
 
 const HIDDEN: &str = "*REDACTED*";
+/// In the console's share links, an encoded presigned URL follows this.
+const SHARE_LINK: &str = "download-shared-object";
 /// Names that have one of these in them have secrets as values.
 const WORDS: [&str; 11] = [
     "api-key",
@@ -91,13 +93,16 @@ pub fn query(raw: &str) -> String {
 /// A header's value, which may be a link.
 fn address(text: &str) -> String {
     match text.split_once('?') {
-        Some((path, parameters)) => format!("{path}?{}", query(parameters)),
-        None => without_presigned_query(text),
+        Some((path, parameters)) => format!("{}?{}", without_link(path), query(parameters)),
+        None => without_link(text),
     }
 }
 
-/// A client that encodes a presigned URL once more turns its query into a part of the path. This hides that part.
-pub fn without_presigned_query(path: &str) -> String {
+/// Hides a presigned URL that is part of a path: in a share link, or because a client has encoded its query.
+pub fn without_link(path: &str) -> String {
+    if let Some((before, _)) = path.split_once(SHARE_LINK) {
+        return format!("{before}{SHARE_LINK}/{HIDDEN}");
+    }
     let lower = path.to_ascii_lowercase();
     let start = [lower.find('?'), lower.find("%3f")].into_iter().flatten().min();
     let is_signed = |query: &str| query.contains("signature=") || query.contains("signature%3d");
@@ -108,7 +113,8 @@ pub fn without_presigned_query(path: &str) -> String {
 }
 
 fn is_secret_link(text: &str) -> bool {
-    text.find('?').is_some_and(|parameters| speaks_of_secrets(&text[parameters..]))
+    text.contains(SHARE_LINK)
+        || text.find('?').is_some_and(|parameters| speaks_of_secrets(&text[parameters..]))
 }
 
 #[cfg(test)]
@@ -143,6 +149,8 @@ mod tests {
             ("x-amz-copy-source-server-side-encryption-customer-key", "c2lnbmVk"),
             ("cookie", "session=c2lnbmVk"),
             ("referer", "https://a.example/bucket/key?a=b&X-Amz-Signature=c2lnbmVk"),
+            ("referer", "https://a.example/api/v1/download-shared-object/c2lnbmVk"),
+            ("referer", "https://a.example/api/v1/download-shared-object/c2lnbmVk?from=mail"),
             ("x-original-uri", "/bucket/key%3fX-Amz-Signature%3Dc2lnbmVk"),
         ] {
             let (_, redacted) = shown(name, value);
@@ -177,6 +185,7 @@ mod tests {
             ("code=x&state=y&nonce=z", "code=*REDACTED*&state=*REDACTED*&nonce=*REDACTED*"),
             ("a%zz=x", "a%zz=*REDACTED*"),
             ("link=%2Fkey%3FX-Amz-Signature%3Dx", "link=*REDACTED*"),
+            ("link=%2Fapi%2Fv1%2Fdownload-shared-object%2Fx", "link=*REDACTED*"),
             ("prefix=tokens/", "prefix=tokens/"),
         ] {
             assert_eq!(query(raw), expected);

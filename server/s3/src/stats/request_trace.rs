@@ -54,10 +54,10 @@ impl ActiveTrace {
     pub fn fails_with(&self, error: String) {
         let mut trace = self.trace.borrow_mut();
         trace.error = Some(error);
-        // An anonymous request that fails may be a presigned URL that was encoded twice, and is still valid.
+        // An anonymous request that fails may be a valid link that was encoded twice, or sent to the wrong port.
         if trace.signer.is_none() {
-            trace.path = redact::without_presigned_query(&trace.path);
-            trace.asked.key = trace.asked.key.as_deref().map(redact::without_presigned_query);
+            trace.path = redact::without_link(&trace.path);
+            trace.asked.key = trace.asked.key.as_deref().map(redact::without_link);
         }
     }
 
