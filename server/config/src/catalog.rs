@@ -211,6 +211,12 @@ pub(crate) const SUBSYSTEMS: &[Subsystem] = &[
             )
             .of(Switch),
             here(
+                "s3_bucket_resources",
+                "off",
+                "on lets bucket/* in a policy allow nothing on the bucket itself, as in S3",
+            )
+            .of(Switch),
+            here(
                 "s3_lifecycle",
                 "off",
                 "on applies S3's lifecycle semantics to buckets from MinIO",

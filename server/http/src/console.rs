@@ -267,9 +267,10 @@ impl ConsoleRequest {
     async fn check_policy(&self, body: &mut Incoming) -> Result<Reply, S3Error> {
         let document = self.read(body, DOCUMENT_BYTES_MAX).await?;
         let home = self.query.filled("bucket").map_or(PolicyOwner::User, PolicyOwner::Bucket);
-        Ok(reply::json(
-            &json!({ "fault": Policy::accept(&document, home).err().map(|flaw| flaw.reason) }),
-        ))
+        let policy = Policy::accept(&document, home);
+        let warning = policy.as_ref().ok().and_then(Policy::bucket_pattern_warning);
+        let fault = policy.err().map(|flaw| flaw.reason);
+        Ok(reply::json(&json!({ "fault": fault, "warning": warning })))
     }
 
     /// The headers of the public health check. It needs no session, which an outage may end.

@@ -6,6 +6,7 @@
 
 pub mod action;
 mod anonymous;
+mod bucket_patterns;
 mod builtin;
 mod condition;
 mod cost;
@@ -27,7 +28,7 @@ pub use action::{Action, Scope};
 pub use anonymous::{AnonymousAccess, Grant};
 pub use builtin::{BUILTIN, DENIAL};
 pub use cost::check_cost;
-pub use dialect::Dialect;
+pub use dialect::{Dialect, Rules};
 pub use document::{Effect, POLICY_BYTES_MAX, PolicyOwner};
 pub use error::PolicyError;
 pub use json::{Json, compact};
@@ -131,11 +132,11 @@ impl Policy {
         self.statements.iter().map(of_statement).sum::<usize>() as u64
     }
 
-    fn verdict(&self, question: &AccessRequest<'_>, dialect: Dialect) -> Verdict {
+    fn verdict(&self, question: &AccessRequest<'_>, rules: Rules) -> Verdict {
         let path = question.resource.path();
         let applies = |effect: Effect| {
             let mut statements = self.statements.iter();
-            statements.any(|one| one.effect == effect && dialect.applies(one, question, &path))
+            statements.any(|one| one.effect == effect && rules.applies(one, question, &path))
         };
         if applies(Effect::Deny) {
             Verdict::Denied
@@ -147,9 +148,9 @@ impl Policy {
     }
 
     /// Whether it allows something with all that MinIO takes to go with that.
-    fn allows_as_minio(&self, question: &AccessRequest<'_>) -> bool {
+    fn allows_as_minio(&self, question: &AccessRequest<'_>, rules: Rules) -> bool {
         self.statements.iter().all(|one| one.is_read_as_by_minio)
-            && self.verdict(question, Dialect::S3) == Verdict::Allowed
+            && self.verdict(question, Rules { dialect: Dialect::S3, ..rules }) == Verdict::Allowed
     }
 
     /// Whether an answer may depend on the tags that an object has.
@@ -238,15 +239,16 @@ pub fn decide_part<'a>(
     policies: impl IntoIterator<Item = &'a Policy>,
     question: &AccessRequest<'_>,
     whole: Option<Action>,
-    dialect: Dialect,
+    rules: impl Into<Rules>,
 ) -> Verdict {
+    let rules = rules.into();
     let whole = whole.map(|action| AccessRequest { action, ..*question });
     let mut verdict = Verdict::Silent;
     for policy in policies {
-        match policy.verdict(question, dialect) {
+        match policy.verdict(question, rules) {
             Verdict::Denied => return Verdict::Denied,
             Verdict::Allowed => verdict = Verdict::Allowed,
-            Verdict::Silent if whole.is_some_and(|whole| policy.allows_as_minio(&whole)) => {
+            Verdict::Silent if whole.is_some_and(|whole| policy.allows_as_minio(&whole, rules)) => {
                 verdict = Verdict::Allowed
             }
             Verdict::Silent => {}

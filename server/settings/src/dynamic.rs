@@ -55,6 +55,7 @@ pub struct DynamicConfig {
 pub struct Compat {
     pub drops_leading_slash: bool,
     pub has_minio_policies: bool,
+    pub has_s3_bucket_resources: bool,
     pub minio_metadata: bool,
     pub minio_responses: bool,
 }
@@ -65,6 +66,7 @@ impl Compat {
         Self {
             drops_leading_slash: switch("COMPAT_DROP_LEADING_SLASH"),
             has_minio_policies: switch("COMPAT_MINIO_POLICIES"),
+            has_s3_bucket_resources: switch("COMPAT_S3_BUCKET_RESOURCES"),
             minio_metadata: switch("COMPAT_MINIO_METADATA"),
             minio_responses: switch("COMPAT_MINIO_RESPONSES"),
         }

@@ -522,6 +522,25 @@ fn account_info_shows_each_caller_its_permissions() {
 }
 
 #[test]
+fn a_policy_on_all_objects_covers_the_bucket_unless_s3s_rule_is_set() {
+    let world = world();
+    add_user(&world, ROOT, ANN).is_done();
+    let statement =
+        json!({"Effect": "Allow", "Action": "s3:*", "Resource": "arn:aws:s3:::bucket/*"});
+    let policy = json!({"Version": "2012-10-17", "Statement": [statement]});
+    let stored = put_plain(&world, ROOT, "add-canned-policy?name=objects", &policy).document;
+    assert!(stored["warning"].as_str().unwrap().contains("s3:DeleteBucket"), "{stored}");
+    attach(&world, ROOT, ("user", ANN.0), "objects").is_done();
+    let status = |method, target| world.ask_as(ANN, method, target, &[], b"").status;
+
+    world.adjust(&[("BASALT_COMPAT_S3_BUCKET_RESOURCES", "on")]);
+    assert_eq!([status("PUT", "/bucket/key"), status("DELETE", "/bucket/key")], [200, 204]);
+    assert_eq!([status("DELETE", "/bucket?policy"), status("DELETE", "/bucket")], [403, 403]);
+    world.adjust(&[]);
+    assert_eq!([status("DELETE", "/bucket?policy"), status("DELETE", "/bucket")], [204, 204]);
+}
+
+#[test]
 fn a_name_is_taken_for_whom_its_bucket_is_nothing() {
     let world = filled();
     add_user(&world, ROOT, ANN).is_done();

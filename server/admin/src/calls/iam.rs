@@ -295,7 +295,7 @@ impl Context<'_> {
             Call::SetGroupStatus => groups::set_status(self).await.map(done)?,
             Call::GroupInfo => groups::info(self).await?,
             Call::ListGroups => groups::list(self).await?,
-            Call::AddPolicy => policies::add(self, &body).await.map(done)?,
+            Call::AddPolicy => policies::add(self, &body).await?,
             Call::RemovePolicy => policies::remove(self).await.map(done)?,
             Call::PolicyInfo => policies::info(self).await?,
             Call::ListPolicies => policies::list(self).await?,

@@ -48,20 +48,26 @@ function select(area: HTMLTextAreaElement, line: number) {
   area.scrollTop = (area.scrollHeight * line) / lines.length - area.clientHeight / 2;
 }
 
+/** What the server says about a document: why it is not valid, or what it allows unlike in S3. */
+interface Check {
+  fault: string | null;
+  warning?: string | null;
+}
+
+export const check = (text: string, bucket?: string) =>
+  json<Check>(call("POST", "check", { bucket }, { body: text }));
+
 /** Of a bucket's policy, which may be empty, where one is named; else of an identity's. */
 export function PolicyEditor({ bucket, initial }: { bucket?: string; initial?: string }) {
   const id = useId();
   const [text, setText] = useState(initial ?? templates(bucket)[0][1]);
-  const [verdict, setVerdict] = useState<{ text: string; fault: string | null }>();
+  const [verdict, setVerdict] = useState<Check & { text: string }>();
   const isPrivate = bucket !== undefined && !text.trim();
   useEffect(() => {
     let isWanted = !isPrivate;
     const timer = setTimeout(async () => {
-      const asked = json<{ fault: string | null }>(
-        call("POST", "check", { bucket }, { body: text }),
-      );
-      const { fault } = await asked.catch((error: Error) => ({ fault: error.message }));
-      if (isWanted) setVerdict({ text, fault });
+      const checked = await check(text, bucket).catch((error: Error) => ({ fault: error.message }));
+      if (isWanted) setVerdict({ text, ...checked });
     }, PAUSE_MS);
     return () => {
       isWanted = false;
@@ -100,10 +106,16 @@ export function PolicyEditor({ bucket, initial }: { bucket?: string; initial?: s
             {isPrivate ? "No policy: access depends on each user's own policies." : "Checking…"}
           </p>
         )}
-        {fault === null && (
+        {fault === null && !verdict?.warning && (
           <p class="note good">
             <CircleCheck />
             The policy is valid.
+          </p>
+        )}
+        {fault === null && verdict?.warning && (
+          <p class="note warn">
+            <CircleAlert />
+            The policy is valid, but {verdict.warning}
           </p>
         )}
         {fault && (

@@ -8,6 +8,7 @@ import { href, route, useLoad } from "../state";
 import { FormDialog, confirmDeletion, show } from "../ui/dialog";
 import { Field, type Values } from "../ui/form";
 import {
+  Badge,
   Badges,
   Button,
   type Children,
@@ -20,7 +21,7 @@ import {
   Tabs,
 } from "../ui/parts";
 import { List, actions } from "../ui/table";
-import { PolicyEditor } from "./editor";
+import { PolicyEditor, check } from "./editor";
 import { type Policy, mappings, policies } from "./identities";
 import { LdapMappings } from "./ldap";
 
@@ -31,6 +32,17 @@ function allowed(policy: Policy): string[] {
   const all = [...new Set(allowing.flatMap((one) => one.Action ?? "all, with exceptions"))];
   const more = all.splice(ACTIONS_SHOWN).length;
   return more > 0 ? [...all, `${more} more`] : all;
+}
+
+/** Marks a policy that reaches a bucket only through `bucket/*`. */
+function BucketWarning({ policy }: { policy: Policy }) {
+  const text = JSON.stringify(policy);
+  const load = useLoad(async () => /\/\**"/.test(text) && (await check(text)).warning, [text]);
+  return load.data ? (
+    <span title={load.data}>
+      <Badge tone="warn">Covers the bucket itself</Badge>
+    </span>
+  ) : null;
 }
 
 export function Policies() {
@@ -86,6 +98,7 @@ function Definitions({ tabs }: { tabs: Children }) {
               </button>
             ),
           ],
+          ["Warning", ([, policy]) => <BucketWarning policy={policy} />],
           ["Allows", ([, policy]) => <Badges of={allowed(policy)} />, "minor"],
           actions<[string, Policy]>(([name, policy]) => (
             <>

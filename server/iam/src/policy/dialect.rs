@@ -15,7 +15,22 @@ pub enum Dialect {
     Minio,
 }
 
-impl Dialect {
+/// A dialect, and the setting that narrows it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Rules {
+    pub dialect: Dialect,
+    /// Whether only a resource that matches a bucket's name allows actions on the bucket, as in S3. Denials keep
+    /// their reach, so that the setting never grants anything.
+    pub has_s3_bucket_resources: bool,
+}
+
+impl From<Dialect> for Rules {
+    fn from(dialect: Dialect) -> Self {
+        Self { dialect, has_s3_bucket_resources: false }
+    }
+}
+
+impl Rules {
     /// `path` is that of the request's resource.
     pub(super) fn applies(
         self,
@@ -23,6 +38,20 @@ impl Dialect {
         request: &AccessRequest<'_>,
         path: &str,
     ) -> bool {
+        let must_match_name = self.has_s3_bucket_resources
+            && statement.effect == Effect::Allow
+            && request.action.scope().is_of_s3()
+            && matches!(request.resource, Resource::Bucket(_));
+        let matches_name = || {
+            statement.resources.iter().any(|pattern| pattern.matches(path, request.facts))
+                != statement.not_resources
+        };
+        self.dialect.applies(statement, request, path) && (!must_match_name || matches_name())
+    }
+}
+
+impl Dialect {
+    fn applies(self, statement: &Statement, request: &AccessRequest<'_>, path: &str) -> bool {
         statement.includes(request.caller)
             && self.covers(statement, request.action)
             && match self {

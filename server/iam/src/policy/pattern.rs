@@ -210,6 +210,11 @@ impl Pattern {
         lengths.any(|length| Self { pieces: self.pieces[..length].to_vec() }.matches(text, facts))
     }
 
+    /// Whether it has the form `bucket/*`.
+    pub(super) fn is_all_objects_of_bucket(&self) -> bool {
+        self.pieces.contains(&Piece::Character('/')) && self.has_only_stars_after_slash()
+    }
+
     pub(super) fn has_only_stars_after_slash(&self) -> bool {
         let from_slash = self.pieces.iter().skip_while(|piece| **piece != Piece::Character('/'));
         from_slash.skip(1).all(|piece| *piece == Piece::Any)

@@ -11,7 +11,7 @@ use std::rc::Rc;
 use basalt_iam::identity::{Rights, VendedAccess};
 use basalt_iam::policy::{
     AccessRequest, Action, Caller, ConditionValue, ConditionValues, Dialect, Key, Name, Policy,
-    Resource, Verdict, decide_part,
+    Resource, Rules, Verdict, decide_part,
 };
 use basalt_iam::providers::FederatedUser;
 use basalt_store::{Error, Tags};
@@ -38,7 +38,7 @@ pub struct Requester {
     pub(super) facts: ConditionValues,
     /// Of each bucket that the request names; `None` where it has none.
     pub(super) policies: BTreeMap<String, Option<Rc<Policy>>>,
-    pub(super) dialect: Dialect,
+    pub(super) rules: Rules,
     /// `None` for a POST upload, and outside the S3 API.
     pub(super) operation: Option<Operation>,
     /// Set for vended credentials. `identity` is then the caller who obtained them.
@@ -213,11 +213,11 @@ impl Requester {
         }
         let own = match self.has_all_rights() {
             true => Verdict::Allowed,
-            false => decide_part(self.policies(bucket), question, whole, self.dialect),
+            false => decide_part(self.policies(bucket), question, whole, self.rules),
         };
         match self.bounds() {
             Some(bounds)
-                if decide_part([bounds], question, whole, self.dialect) != Verdict::Allowed =>
+                if decide_part([bounds], question, whole, self.rules) != Verdict::Allowed =>
             {
                 Verdict::Denied
             }
@@ -273,7 +273,7 @@ impl Requester {
     /// Whether a Deny statement applies. A session policy that allows nothing does not count.
     pub(super) fn is_denied(&self, need: &RequiredPermission, tags: Option<&Tags>) -> bool {
         let policies = self.policies(need.bucket()).chain(self.bounds());
-        self.ask(need, tags, |question| decide_part(policies, question, None, self.dialect))
+        self.ask(need, tags, |question| decide_part(policies, question, None, self.rules))
             == Verdict::Denied
     }
 
@@ -572,7 +572,7 @@ pub(super) fn new_requester(authenticated: &Authenticated, arrival: Arrival) -> 
         caller,
         facts,
         policies,
-        dialect: Dialect::S3,
+        rules: Dialect::S3.into(),
         operation: None,
         vended: None,
     }

@@ -24,10 +24,11 @@ impl Authorizer {
     pub(super) fn choose_dialect(&self, requester: &mut Requester, request: Option<&Request>) {
         let is_file_user =
             || requester.user().is_some_and(|user| self.authenticator.is_file_user(user));
-        requester.dialect = match self.dialect() {
+        requester.rules.dialect = match self.dialect() {
             dialect if dialect != Dialect::S3 && !is_file_user() => dialect,
             _ => Dialect::S3,
         };
+        requester.rules.has_s3_bucket_resources = self.compat.get().has_s3_bucket_resources;
         requester.operation = request.map(|request| request.operation);
         if requester.follows_minio() {
             adapt_values(&mut requester.facts, request);
@@ -65,7 +66,7 @@ fn adapt_values(facts: &mut ConditionValues, request: Option<&Request>) {
 
 impl Requester {
     pub(crate) fn follows_minio(&self) -> bool {
-        self.dialect == Dialect::Minio
+        self.rules.dialect == Dialect::Minio
     }
 
     /// Adds the condition values from the body of PutObjectRetention or PutObjectLegalHold.

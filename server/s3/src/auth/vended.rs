@@ -33,7 +33,7 @@ impl Requester {
             TableRequest { caller: &self.caller, facts: &self.facts, action, warehouse, path };
         let allows = |policies: &[&Policy]| {
             on_table.is_allowed(policies)
-                && match decide_part(policies.iter().copied(), request, whole, self.dialect) {
+                && match decide_part(policies.iter().copied(), request, whole, self.rules) {
                     Verdict::Allowed => true,
                     Verdict::Silent => on_table.verdict(policies) == Verdict::Allowed,
                     Verdict::Denied => false,
@@ -58,7 +58,7 @@ impl Requester {
             path: &grant.path,
         };
         let may_read = |policies: &[&Policy]| {
-            decide_part(policies.iter().copied(), request, whole, self.dialect) == Verdict::Allowed
+            decide_part(policies.iter().copied(), request, whole, self.rules) == Verdict::Allowed
         };
         let is_allowed = matches!(request.action, Action::GetObject | Action::GetObjectAttributes)
             && grant.adopted.iter().any(|prefix| object.starts_with(prefix))

@@ -35,7 +35,8 @@ pub(crate) fn validate_identity_policy(document: Json) -> Result<Json, AdminErro
     Ok(stored)
 }
 
-pub(super) async fn add(context: &Context<'_>, body: &[u8]) -> Result<()> {
+/// The response is empty, unless it has a warning.
+pub(super) async fn add(context: &Context<'_>, body: &[u8]) -> Result<String> {
     let name = context.parameters.one("name");
     if name.contains(',') {
         return Err(Reason::PolicyNameInvalid.into());
@@ -48,12 +49,14 @@ pub(super) async fn add(context: &Context<'_>, body: &[u8]) -> Result<()> {
     if !matches!(&document, Json::Object(members) if members.iter().any(has_version)) {
         return Err(invalid("The policy must contain a valid version string".into()).into());
     }
-    if let Err(flaw) = Policy::of_json(&document, PolicyOwner::User) {
+    let policy = Policy::of_json(&document, PolicyOwner::User).map_err(|flaw| {
         let reason = flaw.with_line(&document, body).reason;
-        return Err(invalid(format!("The policy is not valid: {reason}.").into()).into());
-    }
+        invalid(format!("The policy is not valid: {reason}.").into())
+    })?;
     put(context, name, document).await?;
-    context.publish().await
+    context.publish().await?;
+    let response = |warning| serde_json::json!({ "warning": warning }).to_string();
+    Ok(policy.bucket_pattern_warning().map(response).unwrap_or_default())
 }
 
 /// Stores a named policy. A document equal to the built-in policy of that name is treated as the
@@ -70,7 +73,11 @@ pub(super) async fn put(context: &Context<'_>, name: &str, document: Json) -> Re
         let created_ms = before.map_or(updated_ms, |policy| policy.created_ms);
         Ok(Some(NamedPolicy { document, created_ms, updated_ms }))
     };
-    context.change(name, put).await
+    context.change(name, put).await?;
+    if let Some(warning) = parse(&document).ok().and_then(|it| it.bucket_pattern_warning()) {
+        tracing::warn!(policy = name, "a stored policy allows more than it would in S3: {warning}");
+    }
+    Ok(())
 }
 
 /// Stores a placeholder for a policy that cannot be imported, unless a real policy has that name.

@@ -75,7 +75,12 @@ impl Command {
                 let created = remote.send(
                     &admin::call("PUT", "add-canned-policy").query("name", &name).body(document),
                 );
-                created.context(|| format!("cannot create the policy `{name}` from {file}"))?;
+                let created =
+                    created.context(|| format!("cannot create the policy `{name}` from {file}"))?;
+                let response: Value = serde_json::from_slice(&created.body).unwrap_or_default();
+                if let Some(warning) = response["warning"].as_str() {
+                    session.output.warn(&Error::new(warning, ""));
+                }
                 print(&name, format!("Created policy `{name}` successfully."));
             }
             Self::Remove(Named { alias, name }) => {
