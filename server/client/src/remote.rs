@@ -321,7 +321,10 @@ fn error_of(status: u16, body: &[u8]) -> (Error, String) {
     let reason = StatusCode::from_u16(status).ok().and_then(|it| it.canonical_reason());
     // Basalt keeps S3's fixed message, and gives the specific cause beside it.
     let texts = [member("Message"), member("Reason")].into_iter().filter(|it| !it.is_empty());
-    let message = texts.reduce(|message, reason| format!("{message} ({reason})"));
+    let message = texts.reduce(|message, reason| match message.contains(&reason) {
+        true => message,
+        false => format!("{message} ({reason})"),
+    });
     let message = message.unwrap_or_else(|| format!("status {status} {}", reason.unwrap_or("")));
     (Error::response(status, member("Code"), message), member("Region"))
 }

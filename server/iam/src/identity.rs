@@ -213,7 +213,8 @@ impl Identities {
         mut change: impl FnMut(Option<T>) -> std::result::Result<Option<T>, E>,
     ) -> std::result::Result<(), IdentityUpdateError<E>> {
         if name.len() > NAME_BYTES_MAX {
-            let (what, reason) = ("a name".to_owned(), "it is too long".to_owned());
+            let what = "a name".to_owned();
+            let reason = format!("it has more than {NAME_BYTES_MAX} bytes");
             return match change(None).map_err(IdentityUpdateError::Refused)? {
                 None => Ok(()),
                 Some(_) => Err(Error::Unclear { what, reason }.into()),

@@ -266,7 +266,9 @@ impl Warehouse<'_> {
         let replaced = || ErrorKind::Unavailable.with("The object was deleted meanwhile.");
         let text = self.read_file(key, COPIES_TO_PARSE).await?.ok_or_else(replaced)?.text;
         if text.len() > EXPORT_BYTES_MAX {
-            return Err(invalid("The object is too large for an export."));
+            return Err(invalid(format!(
+                "The object is no export: it has more than {EXPORT_BYTES_MAX} bytes."
+            )));
         }
         parse(&text, "The object")
     }

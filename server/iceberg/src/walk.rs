@@ -177,7 +177,7 @@ impl<'a, C: Collector> Walk<'a, C> {
                 // The lists are intact, so they must not be skipped as damaged.
                 if bytes > LISTED_BYTES_MAX {
                     return Err(invalid(format!(
-                        "The manifest list {path} names too many manifests; rewrite them with a query engine."
+                        "The manifest list {path} names too many manifests: their entries may have {LISTED_BYTES_MAX} bytes. Rewrite them with a query engine."
                     )));
                 }
                 damages.extend(read.err().map(|damage| (path, damage)));

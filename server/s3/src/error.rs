@@ -21,6 +21,7 @@ use http::header::{ALLOW, LAST_MODIFIED};
 use http::{HeaderName, HeaderValue, StatusCode};
 
 use crate::names::{self, CONTENT_MD5, DELETE_MARKER, VERSION_ID};
+use crate::protocol::chunked::{LINE_TOO_LONG, TOO_MANY_TRAILERS};
 
 /// The S3 error for a failed request.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,6 +32,7 @@ pub struct S3Error {
     /// Fields of the document, by S3's names for them.
     details: Vec<(&'static str, String)>,
     pub headers: Vec<(HeaderName, HeaderValue)>,
+    is_about_limit: bool,
 }
 
 impl S3Error {
@@ -45,7 +47,8 @@ impl S3Error {
     }
 
     pub fn new(code: Code, message: impl Into<Cow<'static, str>>) -> Self {
-        Self { code, message: message.into(), details: Vec::new(), headers: Vec::new() }
+        let (details, headers) = Default::default();
+        Self { code, message: message.into(), details, headers, is_about_limit: false }
     }
 
     /// Creates an error with the code's fixed message.
@@ -55,9 +58,22 @@ impl S3Error {
 
     /// The text that clients display: S3's fixed text if there is one, or the message if a separate
     /// reason is set.
-    pub fn text(&self) -> &str {
-        let of_code = self.code.text().filter(|_| self.detail("Reason").is_none());
-        of_code.unwrap_or(&self.message)
+    pub fn text(&self) -> Cow<'_, str> {
+        let (general, cause) = match (self.detail("Reason"), self.code.text()) {
+            (Some(reason), _) => (&*self.message, reason),
+            (None, Some(of_code)) => (of_code, &*self.message),
+            (None, None) => return Cow::Borrowed(&self.message),
+        };
+        match self.is_about_limit {
+            true => format!("{}. {cause}", general.trim_end_matches('.')).into(),
+            false => general.into(),
+        }
+    }
+
+    /// Appends the cause, which gives the limit, to the text. SDKs display no other field.
+    #[must_use]
+    pub fn about_limit(self) -> Self {
+        Self { is_about_limit: true, ..self }
     }
 
     pub fn not_implemented(what: &str) -> Self {
@@ -88,8 +104,9 @@ impl S3Error {
     pub fn document(&self, resource: &str, request_id: &str, host_id: &str) -> String {
         let mut xml = Writer::document("Error", None);
         xml.text("Code", self.code.name());
-        xml.text("Message", self.text());
-        if self.text() != self.message {
+        let text = self.text();
+        xml.text("Message", &text);
+        if text != self.message && self.detail("Reason").is_none() {
             xml.text("Reason", &self.message);
         }
         for (name, value) in &self.details {
@@ -237,7 +254,8 @@ impl From<basalt_store::Error> for S3Error {
                 Code::BucketQuotaExceeded,
                 "Bucket quota exceeded",
                 sentence(&error.to_string()),
-            ),
+            )
+            .about_limit(),
             E::BucketNotEmpty => S3Error::with_reason(
                 Code::BucketNotEmpty,
                 "The bucket you tried to delete is not empty.",
@@ -261,6 +279,7 @@ impl From<basalt_store::Error> for S3Error {
             }
             E::InvalidPartOrder => S3Error::of(Code::InvalidPartOrder),
             E::PartTooSmall { number, bytes, bytes_min } => with_text(Code::EntityTooSmall)
+                .about_limit()
                 .with("ProposedSize", bytes.to_string())
                 .with("MinSizeAllowed", bytes_min.to_string())
                 .with("PartNumber", number.to_string()),
@@ -421,6 +440,8 @@ impl From<SourceError> for S3Error {
         let reason = || sentence(&error.to_string());
         let with_text = |code| Self::new(code, reason());
         match &error {
+            E::Malformed(LINE_TOO_LONG) => with_text(Code::IncompleteBody),
+            E::Trailers(TOO_MANY_TRAILERS) => with_text(Code::MalformedTrailer).about_limit(),
             E::Incomplete | E::Malformed(_) => {
                 let text = "The request body terminated unexpectedly";
                 Self::with_reason(Code::IncompleteBody, text, reason())
@@ -430,9 +451,9 @@ impl From<SourceError> for S3Error {
                             header";
                 Self::with_reason(Code::IncompleteBody, text, reason())
             }
-            E::TooLarge { bytes_max } => {
-                with_text(Code::EntityTooLarge).with("MaxSizeAllowed", bytes_max.to_string())
-            }
+            E::TooLarge { bytes_max } => with_text(Code::EntityTooLarge)
+                .about_limit()
+                .with("MaxSizeAllowed", bytes_max.to_string()),
             E::BadDigest { name, stated, found } => {
                 // S3 writes this one in two ways.
                 let stated = if *name == CONTENT_MD5 { hex(stated) } else { BASE64.encode(stated) };

@@ -100,7 +100,7 @@ pub(crate) fn parse_any(document: &[u8]) -> Result<Element, S3Error> {
 
 pub(crate) fn too_long(bytes_max: usize) -> S3Error {
     let text = format!("The document of the request is longer than {bytes_max} bytes.");
-    let failure = S3Error::new(Code::MaxMessageLengthExceeded, text);
+    let failure = S3Error::new(Code::MaxMessageLengthExceeded, text).about_limit();
     failure.with("MaxMessageLengthBytes", bytes_max.to_string())
 }
 
@@ -167,10 +167,14 @@ impl Tree {
             return Err(malformed("it has more than one root element"));
         }
         if self.open.len() >= DEPTH_MAX {
-            return Err(malformed(&format!("it is nested deeper than {DEPTH_MAX} levels")));
+            return Err(
+                malformed(&format!("it is nested deeper than {DEPTH_MAX} levels")).about_limit()
+            );
         }
         if self.elements > ELEMENTS_MAX {
-            return Err(malformed(&format!("it has more than {ELEMENTS_MAX} elements")));
+            return Err(
+                malformed(&format!("it has more than {ELEMENTS_MAX} elements")).about_limit()
+            );
         }
         self.open.push(Element { name: name.to_owned(), ..Element::default() });
         Ok(())

@@ -407,7 +407,7 @@ fn check_limits(uri: &Uri, headers: &HeaderMap) -> Result<(), S3Error> {
     let bytes = bytes.saturating_sub(of_user.map(overhead).sum());
     if bytes > HEADERS_BYTES_MAX {
         let text = format!("The headers have {bytes} bytes; {HEADERS_BYTES_MAX} are allowed.");
-        let failure = S3Error::new(Code::HeadersTooLarge, text);
+        let failure = S3Error::new(Code::HeadersTooLarge, text).about_limit();
         return Err(failure.with("MaxSizeAllowed", HEADERS_BYTES_MAX.to_string()));
     }
     Ok(())

@@ -219,7 +219,7 @@ impl Client {
         trying.retain(|_, turn| Rc::strong_count(turn) > 1);
         match trying.len() < TRYING_MAX {
             true => Ok(Rc::clone(trying.entry(who).or_default())),
-            false => Err(Error::Unanswered("too many concurrent LDAP sign-ins".to_owned())),
+            false => Err(Error::Unanswered(format!("{TRYING_MAX} LDAP sign-ins are running"))),
         }
     }
 

@@ -75,8 +75,9 @@ pub(super) fn is_of_client(header: &str) -> bool {
 
 /// The error for clock skew. `time` is the timestamp in the request.
 pub(super) fn skewed(time: &str, now_ms: u64) -> S3Error {
-    let text = "The difference between the request's time and the server's is too large.";
+    let text = format!("The clocks may differ by {} minutes.", SKEW_MS_MAX / 60_000);
     S3Error::new(Code::RequestTimeTooSkewed, text)
+        .about_limit()
         .with("RequestTime", time)
         .with("ServerTime", date::iso(now_ms))
         .with("MaxAllowedSkewMilliseconds", SKEW_MS_MAX.to_string())

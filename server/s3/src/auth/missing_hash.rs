@@ -20,7 +20,7 @@ const MISMATCH: &str = "Without a header x-amz-content-sha256 the signature has 
     was sent. Check the secret key; with curl send a document by --data-binary, or add -H \
     'x-amz-content-sha256: UNSIGNED-PAYLOAD'.";
 const TOO_LONG: &str =
-    "The body is too long for a request of this kind without x-amz-content-sha256.";
+    "Without x-amz-content-sha256, the body of this kind of request may have at most 64 KiB.";
 
 impl Authenticator {
     /// Whether verification must wait for the hash of a non-empty body. Fails for any other fault

@@ -166,6 +166,7 @@ impl PostPolicy {
         if size < least {
             let text = format!("The file has {size} bytes; the policy requires at least {least}.");
             return Err(S3Error::new(Code::EntityTooSmall, text)
+                .about_limit()
                 .with("ProposedSize", size.to_string())
                 .with("MinSizeAllowed", least.to_string()));
         }

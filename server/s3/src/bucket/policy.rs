@@ -172,7 +172,9 @@ pub(super) fn validate(bucket: &str, text: &[u8]) -> Result<(Policy, Bytes), S3E
 
 fn too_large(bytes_max: usize, with: &str) -> S3Error {
     let text = format!("A policy may have at most {bytes_max} bytes {with} white space.");
-    S3Error::new(Code::EntityTooLarge, text).with("MaxSizeAllowed", bytes_max.to_string())
+    S3Error::new(Code::EntityTooLarge, text)
+        .about_limit()
+        .with("MaxSizeAllowed", bytes_max.to_string())
 }
 
 /// Whether a document says so, and nothing else: a misspelt element must not end a policy.

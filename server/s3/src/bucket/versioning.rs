@@ -102,7 +102,9 @@ fn exempt(root: &Element) -> Result<VersioningExclusions, S3Error> {
         for prefix in excluded.all("Prefix") {
             check_key(prefix.text.as_bytes())?;
             if prefix.text.is_empty() || prefixes.len() == EXCLUDED_PREFIXES_MAX {
-                return Err(malformed("it may exclude up to 10 prefixes, none of them empty"));
+                return Err(
+                    malformed("it may exclude up to 10 prefixes, none of them empty").about_limit()
+                );
             }
             prefixes.push(prefix.text.clone());
         }

@@ -36,6 +36,7 @@ impl S3Error {
     ) -> Self {
         let size_name = if code == Code::EntityTooLarge { "ProposedSize" } else { "Size" };
         Self::new(code, message)
+            .about_limit()
             .with(size_name, size.to_string())
             .with("MaxSizeAllowed", size_max.to_string())
     }

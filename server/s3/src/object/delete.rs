@@ -220,7 +220,7 @@ impl Deletions {
         let objects = root.children.iter().filter(|child| child.name == "Object");
         let entries = objects.map(Entry::parse).collect::<Result<Vec<_>, _>>()?;
         if entries.is_empty() || entries.len() > KEYS_MAX {
-            return Err(malformed("it must hold 1 to 1000 objects"));
+            return Err(malformed("it must hold 1 to 1000 objects").about_limit());
         }
         Ok(Self { quiet, entries })
     }
@@ -245,7 +245,7 @@ impl Deletions {
                 Err(failure) => xml.element("Error", |xml| {
                     entry.name(xml);
                     xml.text("Code", failure.code.name());
-                    xml.text("Message", failure.text());
+                    xml.text("Message", &failure.text());
                 }),
             }
         }

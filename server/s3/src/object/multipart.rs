@@ -229,7 +229,7 @@ pub fn parse_completion(document: &[u8]) -> Result<Vec<PartName>, S3Error> {
     let root = xml::parse_any(document)?;
     root.allow(&["Part"])?;
     if root.children.is_empty() || root.children.len() > PART_NUMBER_MAX as usize {
-        return Err(malformed("it must hold 1 to 10000 parts"));
+        return Err(malformed("it must hold 1 to 10000 parts").about_limit());
     }
     let parts = root.children.iter().map(parse_part).collect::<Result<Vec<_>, _>>()?;
     if !parts.is_sorted_by_key(|part| part.number) {

@@ -19,6 +19,9 @@ const LINE_BYTES_MAX: usize = 128;
 /// Longest line of a trailer, and how many there may be.
 const TRAILER_BYTES_MAX: usize = 1024;
 const TRAILERS_MAX: usize = 8;
+pub(crate) const TOO_MANY_TRAILERS: &str = "there are more than 8";
+pub(crate) const LINE_TOO_LONG: &str =
+    "a line is too long: the header of a chunk may have 128 bytes, a trailer 1024";
 
 const TRAILER_SIGNATURE: &str = "x-amz-trailer-signature";
 
@@ -222,7 +225,7 @@ impl Decoder {
         let name = name.trim_matches(blank).to_ascii_lowercase();
         let value = value.trim_matches(blank).to_owned();
         if self.trailers.len() >= TRAILERS_MAX {
-            return Err(SourceError::Trailers("there are more than 8"));
+            return Err(SourceError::Trailers(TOO_MANY_TRAILERS));
         }
         if self.trailers.iter().any(|(earlier, _)| *earlier == name) {
             return Err(SourceError::Trailers("a trailer occurs more than once"));
@@ -262,9 +265,7 @@ impl Decoder {
         let taken = input.split_to(end.unwrap_or(input.len()).min(bytes_max + 1));
         self.line.extend_from_slice(&taken);
         if self.line.len() > bytes_max {
-            let text =
-                "a line is too long: the header of a chunk may have 128 bytes, a trailer 1024";
-            return Err(SourceError::Malformed(text));
+            return Err(SourceError::Malformed(LINE_TOO_LONG));
         }
         if end.is_none() {
             return Ok(None);

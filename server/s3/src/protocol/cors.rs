@@ -48,12 +48,12 @@ pub struct CorsQuery<'a> {
 impl Rules {
     pub fn parse(document: &[u8]) -> Result<Self, S3Error> {
         if document.len() > DOCUMENT_BYTES_MAX {
-            return Err(malformed("a CORS configuration may have at most 64 KiB"));
+            return Err(malformed("a CORS configuration may have at most 64 KiB").about_limit());
         }
         let root = xml::parse(document, "CORSConfiguration")?;
         root.allow(&["CORSRule"])?;
         if root.children.is_empty() || root.children.len() > RULES_MAX {
-            return Err(malformed("it must hold 1 to 100 rules"));
+            return Err(malformed("it must hold 1 to 100 rules").about_limit());
         }
         Ok(Self(root.children.iter().map(Rule::parse).collect::<Result<_, _>>()?))
     }

@@ -45,7 +45,7 @@ impl Rules {
         }
         root.allow(&[RULE])?;
         if root.children.len() > RULES_MAX {
-            return Err(malformed(&format!("it may hold at most {RULES_MAX} rules")));
+            return Err(malformed(&format!("it may hold at most {RULES_MAX} rules")).about_limit());
         }
         let mut rules = Vec::new();
         for element in &root.children {

@@ -196,7 +196,8 @@ pub fn check_bucket_name(name: &str) -> Result<(), S3Error> {
         "The bucket name is not valid: use 3 to 63 characters from a-z, 0-9, '-' and '.', \
          beginning and ending with a letter or digit. IP addresses and reserved names are not \
          allowed.",
-    ))
+    )
+    .about_limit())
 }
 
 /// The first path segment of what monitoring asks; no bucket can have this name.

@@ -125,14 +125,12 @@ fn check(tags: &Tags) -> Result<(), S3Error> {
     for (key, value) in tags {
         let key_length = key.chars().count();
         if key_length == 0 || key_length > KEY_CHARACTERS_MAX {
-            return Err(wrong(KEY, (key, value), "A tag's key must have 1 to 128 characters."));
+            return Err(wrong(KEY, (key, value), "A tag's key must have 1 to 128 characters.")
+                .about_limit());
         }
         if value.chars().count() > VALUE_CHARACTERS_MAX {
-            return Err(wrong(
-                VALUE,
-                (key, value),
-                "A tag's value may have at most 256 characters.",
-            ));
+            let why = "A tag's value may have at most 256 characters.";
+            return Err(wrong(VALUE, (key, value), why).about_limit());
         }
         for (what, text) in [(KEY, key), (VALUE, value)] {
             if !text.chars().all(is_allowed) {

@@ -141,7 +141,7 @@ impl Query {
             parameters.push(Parameter { name, value });
             if parameters.len() > PARAMETERS_MAX {
                 let text = format!("The query has more than {PARAMETERS_MAX} parameters.");
-                return Err(S3Error::new(Code::InvalidUri, text));
+                return Err(S3Error::new(Code::InvalidUri, text).about_limit());
             }
         }
         Ok(Self { parameters })

@@ -52,7 +52,7 @@ fn rules(root: &Element) -> Result<Rules, S3Error> {
     }
     let rules = root.all("Rule").map(rule).collect::<Result<Vec<_>, _>>()?;
     if rules.is_empty() || rules.len() > RULES_MAX {
-        return Err(malformed("it must hold 1 to 1000 rules"));
+        return Err(malformed("it must hold 1 to 1000 rules").about_limit());
     }
     for (place, rule) in rules.iter().enumerate() {
         if rules[..place].iter().any(|other| other.priority == rule.priority) {
@@ -84,7 +84,7 @@ fn rule(rule: &Element) -> Result<Rule, S3Error> {
     rule.allow_only(&known, &[])?;
     let id = rule.leaf("ID")?.unwrap_or_default().to_owned();
     if id.chars().count() > ID_CHARACTERS_MAX {
-        return Err(malformed("a rule ID may have 255 characters at most"));
+        return Err(malformed("a rule ID may have 255 characters at most").about_limit());
     }
     if id.starts_with(SITE_RULE_PREFIX) {
         return Err(invalid(format!(
