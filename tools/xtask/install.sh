@@ -46,6 +46,7 @@ command -v redis-server >/dev/null || missing+=(redis-server)
 if "$full"; then
   [ -x /usr/sbin/nginx ] || missing+=(nginx)
   [ -x /usr/sbin/haproxy ] || missing+=(haproxy)
+  command -v c++ >/dev/null || missing+=(g++)
   command -v rpmbuild >/dev/null || missing+=(rpm)
   command -v mmdebstrap >/dev/null || missing+=(mmdebstrap)
   command -v systemd-nspawn >/dev/null || missing+=(systemd-container)

@@ -2,6 +2,7 @@
 //! [`super::admission`] sets the limits.
 
 use std::cell::Cell;
+use std::future::pending;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
 use std::rc::Rc;
@@ -218,15 +219,20 @@ impl<F: Future<Output = ()> + Clone + 'static> CoreListener<F> {
                 Some(stream) if peers.is_some() && stream.is_of_peer() => {
                     self.assign_channel(PeerStream::secure(stream)).await;
                 }
-                Some(stream) => self.serve_client(stream, &slot, from).await,
+                Some(mut stream) => {
+                    let exhausted = stream.key_exhausted();
+                    self.serve_client(stream, &slot, from, exhausted).await;
+                }
                 None => {}
             },
             (None, Some(_)) => match Caller::of(&self.runtime, stream).await {
                 Caller::Peer(stream) => self.assign_channel(stream).await,
-                Caller::Client(stream) => self.serve_client(stream, &slot, from).await,
+                Caller::Client(stream) => self.serve_client(stream, &slot, from, pending()).await,
                 Caller::Nobody => {}
             },
-            (None, None) => self.serve_client(HttpStream::new(stream), &slot, from).await,
+            (None, None) => {
+                self.serve_client(HttpStream::new(stream), &slot, from, pending()).await
+            }
         }
     }
 
@@ -235,6 +241,7 @@ impl<F: Future<Output = ()> + Clone + 'static> CoreListener<F> {
         stream: impl hyper::rt::Read + hyper::rt::Write + Unpin + 'static,
         slot: &Slot,
         from: IpAddr,
+        key_exhausted: impl Future<Output = ()>,
     ) {
         let stopped = self.stopped.clone();
         if !slot.is_served() {
@@ -244,7 +251,7 @@ impl<F: Future<Output = ()> + Clone + 'static> CoreListener<F> {
         let state = Rc::clone(&watch);
         let replaced = slot.yield_when_idle(move || state.unused_since());
         let stop = async {
-            select(pin!(stopped), pin!(replaced.happens())).await;
+            select(pin!(stopped), select(pin!(replaced.happens()), pin!(key_exhausted))).await;
         };
         self.server.serve_watched(stream, (from, watch), grant.buffer_bytes(), stop).await;
     }

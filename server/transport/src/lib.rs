@@ -1,5 +1,8 @@
 //! TLS, HTTP streams and the outbound client.
 
+// libFuzzer has its own `main`.
+#![cfg_attr(all(test, feature = "libfuzzer"), no_main)]
+
 pub mod certificates;
 pub mod http_transport;
 pub mod outbound;

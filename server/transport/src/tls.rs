@@ -1,7 +1,7 @@
 //! TLS over the engine's TCP stream, for hyper and for peers.
 //!
 //! rustls runs the [`handshake`] and derives all keys. The [`session`] then encrypts and decrypts the
-//! records itself, because rustls would copy each byte once to send it and three times to receive it.
+//! records itself. rustls would end a download after 32 key updates of a Java client, and copy each byte once more.
 //!
 //! [`Acceptor`] holds the TLS configuration for new connections and reloads changed certificates. A
 //! plain HTTP client gets an HTTP error response.
@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use basalt_engine::progress::Progress;
 use basalt_engine::runtime::CoreRuntime;
 use basalt_engine::runtime::net::TcpStream;
 use basalt_engine::seam::{Clock, Spawn};
@@ -102,6 +103,8 @@ impl Acceptor {
 pub struct SecureStream {
     stream: TcpStream,
     session: Box<Session>,
+    /// Reaches 1 when the sending key is exhausted.
+    exhaustion: Option<Rc<Progress>>,
 }
 
 impl SecureStream {
@@ -136,7 +139,7 @@ impl SecureStream {
             sent?;
             if is_complete {
                 let session = handshake.into_session(Library::fastest()).map_err(invalid_data)?;
-                return Ok(Self { stream, session });
+                return Ok(Self::from_parts(stream, session));
             }
             handshake.receive(receive(&stream).await?);
         }
@@ -144,7 +147,13 @@ impl SecureStream {
 
     /// Continues a session on another core.
     pub fn from_parts(stream: TcpStream, session: Box<Session>) -> Self {
-        Self { stream, session }
+        Self { stream, session, exhaustion: None }
+    }
+
+    /// Completes when the connection should end after the current response, because TLS 1.2 cannot change its key.
+    pub fn key_exhausted(&mut self) -> impl Future<Output = ()> + use<> {
+        let exhaustion = Rc::clone(self.exhaustion.get_or_insert_default());
+        async move { exhaustion.wait(1).await.expect("it never fails") }
     }
 
     /// Whether it came to speak the peer protocol.
@@ -193,7 +202,7 @@ pub struct SecurePeer(RefCell<SecureStream>);
 
 impl SecurePeer {
     pub fn into_parts(self) -> (TcpStream, Box<Session>) {
-        let SecureStream { stream, session } = self.0.into_inner();
+        let SecureStream { stream, session, .. } = self.0.into_inner();
         (stream, session)
     }
 }
@@ -220,10 +229,13 @@ impl Read for SecureStream {
         context: &mut Context<'_>,
         mut cursor: ReadBufCursor<'_>,
     ) -> Poll<io::Result<()>> {
-        let Self { stream, session } = self.get_mut();
+        let Self { stream, session, .. } = self.get_mut();
         Poll::Ready(match ready!(session.read(&mut (&*stream, context), &mut cursor)) {
-            // Many clients close without an alert. A body that is cut off is noticed by its length.
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(()),
+            // Many clients close without an alert, and a request that is cut off is noticed by its length.
+            // A response need not have one.
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof && !session.is_client() => {
+                Ok(())
+            }
             read => read.map(drop),
         })
     }
@@ -247,12 +259,15 @@ impl Write for SecureStream {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let Self { stream, session } = self.get_mut();
+        let Self { stream, session, exhaustion } = self.get_mut();
+        if session.is_key_exhausted() {
+            exhaustion.take().inspect(|it| it.advance(1));
+        }
         session.write(&mut (&*stream, context), slices)
     }
 
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let Self { stream, session } = self.get_mut();
+        let Self { stream, session, .. } = self.get_mut();
         session.flush(&mut (&*stream, context))
     }
 

@@ -3,6 +3,8 @@
 //! A target is a library test that asserts a property of every input. A seeded generator mutates
 //! valid inputs without coverage guidance, so the stable toolchain is enough and two numbers
 //! identify a failure. Every test run covers the first few thousand inputs of each target.
+//!
+//! With `--tls`, libFuzzer chooses the records that a TLS session receives, guided by coverage.
 
 use std::process::Command;
 use std::time::Duration;
@@ -13,12 +15,21 @@ use clap::Args;
 use crate::command;
 use crate::random;
 use crate::verdict::Verdict;
-use crate::workspace::Build;
+use crate::workspace::{self, Build};
 
 /// Beside the time of the targets themselves: for building the tests.
 const BUILD_LIMIT: Duration = Duration::from_secs(25 * 60);
 /// The slowest target sees more than so many inputs a second.
 const INPUTS_PER_SECOND_MIN: u64 = 5_000;
+
+/// The instrumentation that libFuzzer reads. It works with the stable compiler.
+const COVERAGE: [&str; 5] = [
+    "-Cpasses=sancov-module",
+    "-Cllvm-args=-sanitizer-coverage-level=4",
+    "-Cllvm-args=-sanitizer-coverage-inline-8bit-counters",
+    "-Cllvm-args=-sanitizer-coverage-pc-table",
+    "-Cllvm-args=-sanitizer-coverage-trace-compares",
+];
 
 #[derive(Args)]
 pub(crate) struct Options {
@@ -31,12 +42,18 @@ pub(crate) struct Options {
     /// Seed for the inputs; a failure prints its seed [default: random]
     #[arg(long)]
     seed: Option<u64>,
+    /// Fuzz the TLS record layer instead, with coverage guidance; needs a C++ compiler
+    #[arg(long, conflicts_with = "target")]
+    tls: bool,
     /// Only these; an unknown name lists them all [default: all]
     target: Vec<String>,
 }
 
 pub(crate) fn run(options: &Options) -> Result<Verdict> {
     let seed = options.seed.unwrap_or_else(random::fresh_seed);
+    if options.tls {
+        return fuzz_tls(options, seed);
+    }
     let targets = choose(targets()?, &options.target)?;
     let (name, amount, time) = match options.inputs {
         Some(inputs) => ("BASALT_FUZZ_INPUTS", inputs, inputs / INPUTS_PER_SECOND_MIN),
@@ -67,6 +84,30 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
         verdict.check(target, outcome);
     }
     Ok(verdict)
+}
+
+/// Only the crate under test is instrumented, so the development build's dependencies serve.
+fn fuzz_tls(options: &Options, seed: u64) -> Result<Verdict> {
+    let build = "rustc --package basalt-transport --lib --profile test --features libfuzzer";
+    let mut build = Build::Development.cargo(build);
+    build.args(["--message-format=json-render-diagnostics", "--", "-Copt-level=1"]).args(COVERAGE);
+    let program = workspace::built_program(&mut build, "basalt_transport")?;
+    // The corpus lasts from one run to the next. A failing input is saved beside it.
+    let folder = command::target().join("fuzz");
+    std::fs::create_dir_all(folder.join("tls"))?;
+    let (amount, time) = match options.inputs {
+        Some(inputs) => (format!("-runs={inputs}"), BUILD_LIMIT.as_secs()),
+        None => (format!("-max_total_time={}", options.seconds), options.seconds),
+    };
+    let mut fuzzer = Command::new(program);
+    fuzzer.args(["tls", "-max_len=1024", &amount, &format!("-seed={}", seed as u32)]);
+    let limit = BUILD_LIMIT + Duration::from_secs(time);
+    let status = command::lines(fuzzer.current_dir(folder), limit, |line| {
+        if !line.contains("NEW") && !line.contains("REDUCE") {
+            println!("{line}");
+        }
+    })?;
+    Ok(Verdict::of(status.success()))
 }
 
 /// Runs the tests of the server that have `name` in theirs.

@@ -69,17 +69,21 @@ impl Build {
     /// Builds the integration test `target` of `package`, and returns its program.
     pub(crate) fn test_program(self, package: &str, target: &str) -> Result<PathBuf> {
         let mut build = self.cargo("test --no-run --message-format=json-render-diagnostics");
-        build.args(["--package", package, "--test", target]);
-        let mut program = None;
-        let status = command::lines(&mut build, BUILD_LIMIT, |line| {
-            let artifact: Value = serde_json::from_str(line).unwrap_or_default();
-            if artifact["target"]["name"] == target {
-                program = artifact["executable"].as_str().map(PathBuf::from);
-            }
-        })?;
-        ensure!(status.success(), "the test {target} of {package} does not compile");
-        program.with_context(|| format!("{package} has no test {target}"))
+        built_program(build.args(["--package", package, "--test", target]), target)
     }
+}
+
+/// Runs a `build` that prints cargo's JSON messages, and returns the program of `target`.
+pub(crate) fn built_program(build: &mut Command, target: &str) -> Result<PathBuf> {
+    let mut program = None;
+    let status = command::lines(build, BUILD_LIMIT, |line| {
+        let artifact: Value = serde_json::from_str(line).unwrap_or_default();
+        if artifact["target"]["name"] == target {
+            program = artifact["executable"].as_str().map(PathBuf::from);
+        }
+    })?;
+    ensure!(status.success(), "{target} does not compile");
+    program.with_context(|| format!("cargo has built no program {target}"))
 }
 
 fn own_folder() -> PathBuf {

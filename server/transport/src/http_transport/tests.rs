@@ -208,6 +208,32 @@ fn only_a_trusted_server_gets_requests() {
 }
 
 #[test]
+fn a_response_without_a_length_is_whole_only_with_the_closing_alert() {
+    for (response, has_alert, is_whole) in [
+        ("HTTP/1.1 200 OK\r\n\r\nwell", true, true),
+        ("HTTP/1.1 200 OK\r\n\r\nwe", false, false),
+        (OK, false, true),
+    ] {
+        let stranger = Stranger::new();
+        let (_place, authorities) = trusting(&stranger);
+        let (address, server) = server(move |listener| {
+            let mut stream = stranger.accept(&listener);
+            serve(&mut stream, response);
+            if has_alert {
+                stream.conn.send_close_notify();
+            }
+            stream.flush().expect("sent");
+        });
+        let body = run(authorities, Proxies::default(), async move |transport| {
+            let request = request(Method::POST, &format!("https://{address}/"));
+            transport.send(request, POOLED).await.ok().map(|response| response.body)
+        });
+        assert_eq!(body, is_whole.then(|| Bytes::from("well")), "{response:?}");
+        server.join().expect("served");
+    }
+}
+
+#[test]
 fn plain_http_is_forwarded_by_the_proxy() {
     let (address, proxy) = server(|listener| serve(&mut accept(&listener), OK));
     run(TrustRoots::default(), proxy_at(address), async |transport| {

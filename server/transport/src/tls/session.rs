@@ -31,6 +31,11 @@ use super::record::{
 const BATCH_BYTES: usize = 256 << 10;
 /// More consecutive records without application data end the connection.
 const EMPTY_RECORDS_MAX: u32 = 64;
+/// Java asks for a new key with every record that it reads, until that key arrives behind the records in flight.
+/// Each record that is sent therefore allows one more key update, up to this many.
+const KEY_UPDATES_MAX: u32 = 1 << 14;
+/// TLS 1.2 cannot change a key. It may exceed the limit by this factor, which lets the largest download end.
+const OVERUSE_FACTOR: u64 = 64;
 const HANDSHAKE_MESSAGE_BYTES_MAX: usize = 64 << 10;
 /// The levels of an alert.
 const WARNING: u8 = 1;
@@ -126,6 +131,8 @@ pub struct Session {
     /// The start of a handshake message.
     message: Vec<u8>,
     empty_records: u32,
+    /// The key updates that may arrive without counting as empty records.
+    key_updates_allowed: u32,
     /// A second refusal could queue behind the first, without limit.
     has_refused_renegotiation: bool,
     /// Set when the peer has closed the connection, or has broken the protocol.
@@ -160,6 +167,7 @@ impl Session {
             decrypted: Bytes::new(),
             message: Vec::new(),
             empty_records: 0,
+            key_updates_allowed: 0,
             has_refused_renegotiation: false,
             end: None,
         })
@@ -168,6 +176,15 @@ impl Session {
     /// The result of ALPN.
     pub(super) fn protocol(&self) -> Option<&[u8]> {
         self.protocol.as_deref()
+    }
+
+    pub(super) fn is_client(&self) -> bool {
+        matches!(self.schedule, KeySchedule::Client(_))
+    }
+
+    /// Whether the sending key has reached its limit and cannot change, so that the connection should end.
+    pub(super) fn is_key_exhausted(&self) -> bool {
+        !self.is_tls13 && self.sending.records() >= self.records_max
     }
 
     /// Returns the number of bytes that were put into `target`; 0 after the peer's closing alert.
@@ -307,6 +324,10 @@ impl Session {
                     let secrets = on_either_side!(schedule, update_rx_secret)?;
                     self.receiving = TrafficKey::new(secrets, true, self.library)?;
                     self.owes_key_update |= is_requested == 1;
+                    if self.key_updates_allowed > 0 {
+                        self.key_updates_allowed -= 1;
+                        self.empty_records -= 1;
+                    }
                 }
                 _ => return Err(InvalidMessage::UnexpectedMessage("after the handshake").into()),
             }
@@ -379,10 +400,15 @@ impl Session {
     fn encrypt(&mut self, slices: &[IoSlice<'_>], out: &mut [u8]) -> Result<(usize, usize), Error> {
         let mut slices = slices.iter().map(|slice| &**slice).filter(|slice| !slice.is_empty());
         let (mut next, mut taken, mut length) = (slices.next(), 0, 0);
+        let records_max = match self.is_tls13 {
+            true => self.records_max,
+            false => self.records_max.saturating_mul(OVERUSE_FACTOR),
+        };
         while next.is_some() && length < BATCH_BYTES {
-            if self.owes_key_update || self.sending.records() >= self.records_max - 1 {
-                length += self.update_key(&mut out[length..])?;
+            if self.owes_key_update || self.sending.records() >= records_max - 1 {
+                length += self.update_key(false, &mut out[length..])?;
             }
+            self.key_updates_allowed = KEY_UPDATES_MAX.min(self.key_updates_allowed + 1);
             // Short slices share a record, which costs a copy. A long one begins its own.
             let (mut pieces, mut room) = (SmallVec::<&[u8], 8>::new(), PLAINTEXT_BYTES_MAX);
             while let Some(slice) = next
@@ -402,13 +428,33 @@ impl Session {
 
     /// Writes the last record of the sending key to `out`, and returns its length. TLS 1.2 cannot
     /// change its keys, and fails.
-    fn update_key(&mut self, out: &mut [u8]) -> Result<usize, Error> {
+    fn update_key(&mut self, is_request: bool, out: &mut [u8]) -> Result<usize, Error> {
         let secrets = on_either_side!(&mut self.schedule, update_tx_secret)?;
         let mut old =
             std::mem::replace(&mut self.sending, TrafficKey::new(secrets, true, self.library)?);
         self.owes_key_update = false;
-        let message = [HandshakeType::KeyUpdate.into(), 0, 0, 1, 0];
+        let message = [HandshakeType::KeyUpdate.into(), 0, 0, 1, is_request.into()];
         Ok(old.seal(ContentType::Handshake, &[&message], out))
+    }
+}
+
+/// Records that only other implementations send.
+#[cfg(test)]
+impl Session {
+    pub(super) fn record_of(&mut self, kind: u8, bytes: &[u8]) -> Vec<u8> {
+        let mut record = vec![0; bytes.len() + 64];
+        let length = self.sending.seal(kind.into(), &[bytes], &mut record);
+        record[..length].to_vec()
+    }
+
+    pub(super) fn key_update_request(&mut self) -> Vec<u8> {
+        let mut record = [0; 64];
+        let length = self.update_key(true, &mut record).expect("TLS 1.3");
+        record[..length].to_vec()
+    }
+
+    pub(super) fn owes_key_update(&self) -> bool {
+        self.owes_key_update
     }
 }
 

@@ -1,5 +1,8 @@
 //! Runs sessions against rustls's own record layer, in memory.
 
+mod arbitrary_peer;
+mod slow;
+
 use std::collections::VecDeque;
 use std::io::{Read as _, Write as _};
 
@@ -22,7 +25,13 @@ const TLS12: SupportedCipherSuite =
 type Configs = (Arc<ClientConfig>, Arc<ServerConfig>);
 
 fn configs(suite: SupportedCipherSuite) -> Configs {
-    let made = rcgen::generate_simple_self_signed(["node.test".to_owned()]).unwrap();
+    configs_with(suite, &rcgen::generate_simple_self_signed(["node.test".to_owned()]).unwrap())
+}
+
+fn configs_with(
+    suite: SupportedCipherSuite,
+    made: &rcgen::CertifiedKey<rcgen::KeyPair>,
+) -> Configs {
     let provider =
         Arc::new(CryptoProvider { cipher_suites: vec![suite], ..aws_lc_rs::default_provider() });
     let mut roots = RootCertStore::empty();
@@ -49,6 +58,10 @@ struct Wire {
 }
 
 impl Wire {
+    fn new(seed: u64) -> Self {
+        Self { prng: Prng::new(seed), incoming: [].into(), outgoing: Vec::new(), is_closed: false }
+    }
+
     fn some_of(&mut self, length: usize) -> usize {
         let limit = [0, 7, 20_000, usize::MAX][self.prng.index(4)];
         self.prng.index(length.min(limit) + 1)
@@ -113,8 +126,7 @@ impl Pair {
         };
         theirs.set_buffer_limit(None);
         theirs.writer().write_all(early).unwrap();
-        let (mut ours, prng) = (ours.unwrap(), Prng::new(early.len() as u64));
-        let mut wire = Wire { prng, incoming: [].into(), outgoing: Vec::new(), is_closed: false };
+        let (mut ours, mut wire) = (ours.unwrap(), Wire::new(early.len() as u64));
         loop {
             let mut outgoing = Vec::new();
             let is_complete = ours.advance(&mut outgoing).unwrap();
@@ -236,11 +248,50 @@ fn keys_change_on_request_and_before_their_limit() {
 }
 
 #[test]
-fn a_connection_of_tls_1_2_ends_at_the_limit_of_its_key() {
+fn a_response_of_tls_1_2_continues_past_the_limit_of_its_key_but_not_forever() {
     let mut pair = Pair::server(TLS12);
     pair.ours.records_max = 4;
-    assert!(pair.write(&body(200_000)).is_err());
+    assert!(!pair.ours.is_key_exhausted());
+    pair.exchange(&body(200_000));
+    assert!(pair.ours.is_key_exhausted());
+    assert!(pair.write(&body(5 << 20)).is_err());
     assert!(pair.write(b"more").is_err());
+}
+
+/// The client's session and the server's.
+fn sessions((client, server): &Configs, library: Library) -> [Box<Session>; 2] {
+    let client = Handshake::client(client.clone(), ServerName::try_from("node.test").unwrap());
+    let mut sides = [client, Handshake::server(server.clone())].map(Result::unwrap);
+    let mut are_complete = [false; 2];
+    for side in [0, 1].into_iter().cycle().take(6) {
+        let mut outgoing = Vec::new();
+        are_complete[side] = are_complete[side] || sides[side].advance(&mut outgoing).unwrap();
+        sides[1 - side].receive(outgoing);
+    }
+    assert_eq!(are_complete, [true; 2]);
+    sides.map(|side| side.into_session(library).unwrap())
+}
+
+#[test]
+fn a_peer_may_ask_for_a_key_once_for_each_record_that_it_was_sent() {
+    for (requests, is_tolerated) in [(300, true), (400, false)] {
+        let [mut client, server] = sessions(&configs(TLS13), Library::AwsLc);
+        let mut pair = Pair { ours: server, ..Pair::server(TLS13) };
+        pair.wire.incoming.clear();
+        (0..300).for_each(|_| pair.write(b"x").unwrap());
+        (0..requests).for_each(|_| pair.wire.incoming.extend(client.key_update_request()));
+        pair.wire.incoming.extend(client.record_of(23, b"data"));
+        assert_eq!(pair.read(4).0 == b"data", is_tolerated, "{requests}");
+    }
+}
+
+/// If this fails, rustls may be able to protect the records of Java clients.
+#[test]
+fn rustls_ends_a_connection_after_32_key_updates() {
+    let mut pair = Pair::new(&configs(TLS13), true, Library::AwsLc, &[]);
+    let mut ask = || deliver(&mut pair.theirs, &pair.ours.key_update_request());
+    assert!((0..32).all(|_| ask().is_ok()));
+    assert_eq!(ask(), Err(rustls::PeerMisbehaved::TooManyKeyUpdateRequests.into()));
 }
 
 #[test]

@@ -192,6 +192,7 @@ fn full_tasks() -> Vec<Step> {
         waiting("package", "package --test").unless(package::hindrance()),
         Step::new("aarch64", Background, aarch64::tests()).unless(aarch64::missing()),
         Step::new("fuzz", Background, task(Development, "fuzz --inputs 30000 --seed 2")),
+        Step::new("fuzz-tls", Background, task(Development, "fuzz --tls --inputs 20000 --seed 2")),
     ];
     for release in released::RELEASES {
         let arguments = format!("upgrade --release {release}");
