@@ -171,7 +171,10 @@ fn full_tasks() -> Vec<Step> {
     let waiting = |name, arguments| on_server(Optimised, name, Waiting, arguments);
     let no_prometheus = command::find_program("prometheus").is_none();
     let server = format!("build --package basalt-server --bin basalt {}", workspace::XTASK);
+    let mut doc = Development.cargo("doc --workspace --no-deps --document-private-items");
+    doc.env("RUSTDOCFLAGS", "--deny warnings");
     let mut steps = vec![
+        Step::new("doc", Background, doc),
         Step::new(server_step(Optimised), Compile, Optimised.cargo(&server)),
         Step::new("build-simulations", Compile, build_tests(Optimised)),
         load("chaos", "chaos --short"),
