@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use basalt_store::BucketSetting;
 use basalt_cluster::runner::{Ownership, Runner};
 use basalt_cluster::workers::revocations;
 use basalt_engine::seam::{Clock, Spawn};
@@ -97,7 +98,7 @@ impl Core {
             iam.temporary(&session.access_key, &session.token).await.unwrap().is_some(),
             iam.read::<NamedPolicy>("readwrite").await.unwrap().is_none(),
             matches!(&parent.rights, Rights::Of(policies) if !policies.is_empty()),
-            self.store.buckets().cached_setting(BUCKET, "policy").await.unwrap().is_some(),
+            self.store.buckets().cached_setting(BUCKET, BucketSetting::Policy).await.unwrap().is_some(),
         ]
     }
 

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use basalt_store::BucketSetting;
 use basalt_engine::level::FeatureLevel;
 use basalt_engine::sim::Prng;
 use basalt_store::Error;
@@ -36,11 +37,11 @@ pub fn run(seed: u64) -> Ran {
 
         let is_finished = async || records.has_restrictions().await == Ok(false);
         cluster.await_work("the revocation", WORK_MAX, is_finished).await;
-        assert_eq!(buckets.cached_setting(BUCKET, "policy").await, Ok(None));
+        assert_eq!(buckets.cached_setting(BUCKET, BucketSetting::Policy).await, Ok(None));
         cluster.recover().await;
         cluster.pass(DETECTION).await;
         for node in shared.serving() {
-            let policy = node.stores[0].buckets().cached_setting(BUCKET, "policy").await;
+            let policy = node.stores[0].buckets().cached_setting(BUCKET, BucketSetting::Policy).await;
             assert_eq!(policy, Ok(None), "on node {}", node.number);
         }
         cluster.ran(1)

@@ -9,6 +9,7 @@ use std::cell::{Cell, RefCell};
 use std::pin::pin;
 use std::time::Duration;
 
+use basalt_store::BucketSetting;
 use basalt_cluster::workers::rebalance::moved::RebalanceTotals;
 use basalt_engine::level::FeatureLevel;
 use basalt_engine::record::RetentionMode;
@@ -97,7 +98,7 @@ impl Switch {
     async fn observe(self, store: Store, key: String) -> Result<bool> {
         let put = || put_on(&store, self.bucket(), &key, OBJECT_BYTES);
         Ok(match self {
-            Self::Policy => store.buckets().cached_setting(BUCKET, "policy").await?.is_some(),
+            Self::Policy => store.buckets().cached_setting(BUCKET, BucketSetting::Policy).await?.is_some(),
             Self::Versioning => put().await?.name.is_some_and(|name| name != VersionName::Null),
             Self::Retention => {
                 let version = put().await?.name;

@@ -20,6 +20,7 @@ pub mod versioning;
 
 use std::rc::Rc;
 
+use basalt_store::BucketSetting;
 use basalt_iam::policy::Action;
 use basalt_notify::events::{Kind, Version};
 use basalt_store::{Bucket, Deletion, Error, Store, Tags, Versioning};
@@ -47,8 +48,7 @@ use tagging::{BUCKET_TAGS, encode_bucket_tags};
 
 /// The largest page of ListBuckets.
 const BUCKETS_MAX: u64 = 10_000;
-/// The setting of a bucket that holds the region that its creator named.
-const CREATED_IN: &str = "created-in";
+const CREATED_IN: &str = BucketSetting::CreatedIn.name();
 const LOCATION_BYTES_MAX: usize = 63;
 const ARN: HeaderName = HeaderName::from_static("x-amz-bucket-arn");
 
@@ -180,7 +180,7 @@ impl BucketApi {
             self.store.buckets().set_setting(name, CREATED_IN, kept).await?;
         }
         if let Some(ownership) = ownership {
-            let (setting, kept) = (Configuration::Ownership.setting(), ownership.document());
+            let (setting, kept) = (BucketSetting::Ownership.name(), ownership.document());
             self.store.buckets().set_setting(name, setting, Some(Bytes::from(kept))).await?;
         }
         let mut answer = response::empty(StatusCode::OK);

@@ -16,6 +16,7 @@ pub(crate) mod parts;
 pub(crate) mod quota;
 pub(crate) mod rules;
 pub(crate) mod setting;
+pub(crate) mod setting_table;
 mod usage;
 pub(crate) mod watch;
 

@@ -42,6 +42,7 @@ mod value;
 
 pub use basalt_erasure::*;
 pub use bucket::parts::PartUsage;
+pub use bucket::setting_table::BucketSetting;
 pub use bucket::watch::BucketWatch;
 pub use bucket::{Buckets, incarnation_of};
 pub use event_queue::{EventBatch, EventQueue, EventScan, OpenBatch, set_aside_queue};

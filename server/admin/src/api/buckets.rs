@@ -5,16 +5,15 @@ use std::collections::BTreeMap;
 
 use basalt_notify::events::{Kind, Version};
 use basalt_s3::bucket::lifecycle::document;
-use basalt_s3::bucket::tagging::BUCKET_TAGS;
 use basalt_s3::bucket::versioning;
 use basalt_s3::error::{Code, S3Error};
-use basalt_s3::protocol::configuration::{Configuration, POLICY};
+use basalt_s3::protocol::configuration::Configuration;
 use basalt_s3::protocol::context::EventContext;
 use basalt_s3::protocol::lock::lock_document;
 use basalt_s3::protocol::request::check_bucket_name;
 use basalt_s3::protocol::response::S3Response;
 use basalt_s3::xml;
-use basalt_store::{Bucket, Versioning};
+use basalt_store::{Bucket, BucketSetting, Versioning};
 use basalt_wire::secret::Secret;
 use http::HeaderMap;
 
@@ -29,15 +28,6 @@ const BYTES_MAX: u64 = 64 << 20;
 const UNGUARDED: &str = "The lifecycle rules were not imported: without the archive's \
     versioning or object lock configuration they would delete more than \
     they did at the source.";
-
-/// Documents that are stored in their exported form.
-const KEPT: [(Document, &str); 5] = [
-    (Document::Policy, POLICY),
-    (Document::Tagging, BUCKET_TAGS),
-    (Document::Cors, Configuration::Cors.setting()),
-    (Document::Ownership, Configuration::Ownership.setting()),
-    (Document::PublicAccess, Configuration::PublicAccess.setting()),
-];
 
 impl AdminApi {
     /// Exports or imports the configuration of the `named` bucket, or of all buckets.
@@ -117,9 +107,9 @@ impl AdminApi {
         // As in MinIO, every bucket has this document, so no archive is empty.
         let notification = self.events.notification(&bucket.name).await?;
         documents.push((path(Document::Notification), notification.into_bytes()));
-        for (document, setting) in KEPT {
-            let kept = self.store.buckets().setting(&bucket.name, setting).await?;
-            documents.extend(kept.map(|text| (path(document), text.to_vec())));
+        for setting in BucketSetting::ALL.iter().filter(|it| it.file().is_some()) {
+            let stored = self.store.buckets().setting(&bucket.name, setting.name()).await?;
+            documents.extend(stored.map(|text| (path(Document::Stored(*setting)), text.to_vec())));
         }
         Ok(documents)
     }
@@ -198,16 +188,16 @@ impl AdminApi {
                 let (versioning, exempt) = versioning::parse(&text)?;
                 Ok(self.store.buckets().set_versioning(bucket, versioning, exempt).await?)
             }
-            Document::Policy => self.buckets.set_policy_as_minio(bucket, text.into()).await,
-            Document::Tagging => self.buckets.tag_bucket(bucket, &text).await,
-            Document::Cors => {
-                self.buckets.configure_bucket(bucket, Configuration::Cors, &text).await
-            }
-            Document::Ownership => {
-                self.buckets.configure_bucket(bucket, Configuration::Ownership, &text).await
-            }
-            Document::PublicAccess => {
-                self.buckets.configure_bucket(bucket, Configuration::PublicAccess, &text).await
+            Document::Stored(setting) => {
+                let configure = |which| self.buckets.configure_bucket(bucket, which, &text);
+                match setting {
+                    BucketSetting::Policy => self.buckets.set_policy_as_minio(bucket, text.into()).await,
+                    BucketSetting::Tags => self.buckets.tag_bucket(bucket, &text).await,
+                    BucketSetting::Cors => configure(Configuration::Cors).await,
+                    BucketSetting::Ownership => configure(Configuration::Ownership).await,
+                    BucketSetting::PublicAccess => configure(Configuration::PublicAccess).await,
+                    BucketSetting::BlockedEncryption | BucketSetting::CreatedIn => unreachable!("it has no file"),
+                }
             }
             Document::Notification => self.events.set_notification(bucket, &text).await,
             Document::Lifecycle => self.buckets.set_lifecycle(bucket, &text, None).await,

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use basalt_store::BucketSetting;
 use basalt_iam::policy::Action;
 use basalt_wire::admin::call::BodyFormat;
 use serde::Serialize;
@@ -62,11 +63,8 @@ pub(crate) enum Document {
     /// First: what else is set may depend on it.
     Versioning,
     ObjectLock,
-    Policy,
-    Tagging,
-    Cors,
-    Ownership,
-    PublicAccess,
+    /// One that is stored in its exported form.
+    Stored(BucketSetting),
     Notification,
     Lifecycle,
     Encryption,
@@ -75,14 +73,9 @@ pub(crate) enum Document {
     Targets,
 }
 
-/// By the names of their files. MinIO has no files for ownership and public access, and passes them over.
-const FILES: [(&str, Document); 13] = [
+/// The other documents, by the names of their files. MinIO ignores files that it does not know.
+const FILES: [(&str, Document); 8] = [
     ("versioning.xml", Document::Versioning),
-    ("policy.json", Document::Policy),
-    ("tagging.xml", Document::Tagging),
-    ("cors.xml", Document::Cors),
-    ("ownership.xml", Document::Ownership),
-    ("public-access.xml", Document::PublicAccess),
     ("notification.xml", Document::Notification),
     ("lifecycle.xml", Document::Lifecycle),
     ("bucket-encryption.xml", Document::Encryption),
@@ -94,11 +87,16 @@ const FILES: [(&str, Document); 13] = [
 
 impl Document {
     pub(crate) fn of_file(name: &str) -> Option<Self> {
-        FILES.iter().find(|(file, _)| *file == name).map(|(_, document)| *document)
+        Self::all().find(|(file, _)| *file == name).map(|(_, document)| document)
     }
 
     pub(crate) fn file(self) -> &'static str {
-        FILES.iter().find(|(_, document)| *document == self).expect("each has its file").0
+        Self::all().find(|(_, document)| *document == self).expect("each has its file").0
+    }
+
+    fn all() -> impl Iterator<Item = (&'static str, Self)> {
+        let stored = BucketSetting::ALL.iter().filter_map(|it| Some((it.file()?, Self::Stored(*it))));
+        FILES.into_iter().chain(stored)
     }
 }
 
@@ -149,15 +147,14 @@ impl BucketImportReport {
         let item = match document {
             Document::ObjectLock => &mut report.olock,
             Document::Versioning => &mut report.versioning,
-            Document::Policy => &mut report.policy,
-            Document::Tagging => &mut report.tagging,
+            Document::Stored(BucketSetting::Policy) => &mut report.policy,
+            Document::Stored(BucketSetting::Tags) => &mut report.tagging,
             Document::Encryption => &mut report.sse,
             Document::Lifecycle => &mut report.lifecycle,
             Document::Notification => &mut report.notification,
             Document::Quota => &mut report.quota,
-            Document::Cors => &mut report.cors,
-            Document::Ownership
-            | Document::PublicAccess
+            Document::Stored(BucketSetting::Cors) => &mut report.cors,
+            Document::Stored(_)
             | Document::Replication
             | Document::Targets => {
                 if let Some(why) = why {

@@ -6,6 +6,7 @@
 
 use std::net::Ipv4Addr;
 
+use basalt_store::BucketSetting;
 use basalt_engine::node_clock::Clients;
 use basalt_engine::seam::{Clock, SpawnBlocking};
 use basalt_iam::identity::{Delegator, TableGrant, TemporaryCredentials, is_own_access_token};
@@ -29,7 +30,6 @@ use super::{
 use crate::error::{Code, S3Error};
 use crate::limits::timeouts::ConnectionWatchdog;
 use crate::protocol::body::raw_document;
-use crate::protocol::configuration::POLICY;
 use crate::protocol::context::Identity;
 use crate::protocol::incoming::Incoming;
 use crate::protocol::payload::Payload;
@@ -267,7 +267,7 @@ impl Authorizer {
         folders: &[String],
         metadata_key: &str,
     ) -> Result<Option<Action>, S3Error> {
-        let Some(text) = self.store.buckets().cached_setting(bucket, POLICY).await? else {
+        let Some(text) = self.store.buckets().cached_setting(bucket, BucketSetting::Policy).await? else {
             return Ok(None);
         };
         let policy = self.policies.read(bucket, text)?;

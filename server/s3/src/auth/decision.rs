@@ -8,6 +8,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use basalt_store::BucketSetting;
 use basalt_iam::identity::{Rights, VendedAccess};
 use basalt_iam::policy::{
     AccessRequest, Action, Caller, ConditionValue, ConditionValues, Dialect, Key, Name, Policy,
@@ -23,7 +24,6 @@ use super::conditions::{self, Arrival};
 use super::permissions::{GET, RequiredPermission};
 use super::{Authenticated, denied};
 use crate::error::{Code, S3Error};
-use crate::protocol::configuration::POLICY;
 use crate::protocol::context::Identity;
 use crate::protocol::lock::RequestedLock;
 use crate::protocol::operation::Operation;
@@ -480,7 +480,7 @@ impl Authorizer {
         if requester.policies.contains_key(bucket) {
             return Ok(());
         }
-        let text = self.store.buckets().cached_setting(bucket, POLICY).await?;
+        let text = self.store.buckets().cached_setting(bucket, BucketSetting::Policy).await?;
         // In MinIO, a bucket policy is for anonymous clients only.
         let policy = match text.filter(|_| !requester.follows_minio() || requester.is_anonymous()) {
             None => None,

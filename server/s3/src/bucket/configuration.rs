@@ -21,7 +21,7 @@ impl BucketApi {
         _authorized: Authorized,
         which: Configuration,
     ) -> Result<S3Response, S3Error> {
-        let kept = self.store.buckets().setting(request.bucket(), which.setting()).await?;
+        let kept = self.store.buckets().setting(request.bucket(), which.setting().name()).await?;
         let kept = kept.ok_or_else(|| which.missing())?;
         Ok(response::xml(String::from_utf8_lossy(&kept).into_owned()))
     }
@@ -48,7 +48,7 @@ impl BucketApi {
     ) -> Result<(), S3Error> {
         self.store.buckets().get(bucket).await?;
         let kept = Bytes::from(which.normalize(document)?);
-        Ok(self.store.buckets().set_setting(bucket, which.setting(), Some(kept)).await?)
+        Ok(self.store.buckets().set_setting(bucket, which.setting().name(), Some(kept)).await?)
     }
 
     pub(crate) async fn delete_configuration(
@@ -57,7 +57,7 @@ impl BucketApi {
         _authorized: Authorized,
         which: Configuration,
     ) -> Result<S3Response, S3Error> {
-        self.store.buckets().set_setting(request.bucket(), which.setting(), None).await?;
+        self.store.buckets().set_setting(request.bucket(), which.setting().name(), None).await?;
         Ok(response::empty(StatusCode::NO_CONTENT))
     }
 }

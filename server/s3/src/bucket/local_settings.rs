@@ -1,13 +1,12 @@
 //! Removes the bucket settings that sites do not share.
 
 use basalt_store::rules::replication::Rules;
-use basalt_store::{Versioning, VersioningExclusions};
+use basalt_store::{BucketSetting, Versioning, VersioningExclusions};
 use futures_util::future::LocalBoxFuture;
 
 use super::replication::config::name_of;
-use super::{BucketApi, CREATED_IN};
+use super::BucketApi;
 use crate::error::S3Error;
-use crate::protocol::configuration::Configuration;
 
 impl BucketApi {
     /// Gives a site's bucket the local settings of a new one.
@@ -21,11 +20,8 @@ impl BucketApi {
             buckets
                 .set_versioning(name, Versioning::Enabled, VersioningExclusions::default())
                 .await?;
-            buckets.block_customer_keys(name, None).await?;
-            for setting in
-                [Configuration::Cors.setting(), Configuration::Ownership.setting(), CREATED_IN]
-            {
-                buckets.set_setting(name, setting, None).await?;
+            for setting in BucketSetting::ALL.iter().filter(|it| it.site_field().is_none()) {
+                buckets.set_setting(name, setting.name(), None).await?;
             }
             self.events.set_notification(name, b"<NotificationConfiguration/>").await?;
             self.remove_operator_replication(name).await

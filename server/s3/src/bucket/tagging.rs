@@ -1,5 +1,6 @@
 //! Handles requests for the tags of a bucket.
 
+use basalt_store::BucketSetting;
 use basalt_store::Tags;
 use bytes::Bytes;
 use http::StatusCode;
@@ -56,7 +57,7 @@ impl BucketApi {
 }
 
 /// The setting of a bucket that holds the document of its tags.
-pub const BUCKET_TAGS: &str = "tagging";
+pub(super) const BUCKET_TAGS: &str = BucketSetting::Tags.name();
 
 /// Encodes tags as the stored bucket setting.
 pub(crate) fn encode_bucket_tags(tags: &Tags) -> Option<Bytes> {

@@ -1,6 +1,7 @@
 //! Parses and writes a bucket's public access block and ownership controls, and names the settings
 //! that store configuration documents.
 
+use basalt_store::BucketSetting;
 use basalt_wire::xml::Writer;
 use http::HeaderMap;
 
@@ -53,11 +54,11 @@ pub enum Configuration {
 
 impl Configuration {
     /// The setting of the bucket that holds it.
-    pub const fn setting(self) -> &'static str {
+    pub const fn setting(self) -> BucketSetting {
         match self {
-            Self::Cors => "cors",
-            Self::Ownership => "ownership",
-            Self::PublicAccess => "public-access",
+            Self::Cors => BucketSetting::Cors,
+            Self::Ownership => BucketSetting::Ownership,
+            Self::PublicAccess => BucketSetting::PublicAccess,
         }
     }
 
@@ -73,7 +74,7 @@ impl Configuration {
     /// The error for a stored configuration that cannot be parsed. Such a configuration is never
     /// ignored.
     pub fn unreadable(self) -> S3Error {
-        let name = self.setting();
+        let name = self.setting().name();
         let text =
             format!("The bucket's stored configuration '{name}' cannot be parsed; set it again.");
         S3Error::new(Code::InternalError, text)
@@ -170,7 +171,7 @@ impl Ownership {
 }
 
 /// The setting of a bucket that holds its policy.
-pub const POLICY: &str = "policy";
+pub(crate) const POLICY: &str = BucketSetting::Policy.name();
 
 #[cfg(test)]
 mod tests {

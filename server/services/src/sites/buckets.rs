@@ -8,15 +8,14 @@
 use basalt_iam::identity::RemoteTarget;
 use basalt_notify::events::{Kind, Version};
 use basalt_s3::bucket::replication::config::REMOVALS_PENDING;
-use basalt_s3::bucket::tagging::BUCKET_TAGS;
 use basalt_s3::error::{Code, S3Error};
-use basalt_s3::protocol::configuration::{self, Configuration};
+use basalt_s3::protocol::configuration::Configuration;
 use basalt_s3::protocol::context::EventContext;
 use basalt_s3::protocol::encryption;
 use basalt_s3::protocol::lock::lock_document;
 use basalt_s3::protocol::request::check_bucket_name;
 use basalt_store::rules::replication::{ARN_PREFIX, Rule, Rules, SITE_RULE_PREFIX, TargetId, uuid};
-use basalt_store::{Bucket, Error, Lock, Versioning, VersioningExclusions};
+use basalt_store::{Bucket, BucketSetting, Error, Lock, Versioning, VersioningExclusions};
 use bytes::Bytes;
 
 use super::SiteGroup;
@@ -25,14 +24,8 @@ use super::merge::{Entry, Item, ItemGeneration, LocalItem, POLICY, State, Values
 pub(super) const LOCK: &str = "lock";
 pub(super) const ENCRYPTION: &str = "encryption";
 pub(super) const QUOTA: &str = "quota";
-pub(super) const TAGS: &str = "tags";
-const PUBLIC_ACCESS: &str = "public-access";
-/// Fields that are settings as they are kept.
-const SETTINGS: [(&str, &str); 3] = [
-    (PUBLIC_ACCESS, Configuration::PublicAccess.setting()),
-    (POLICY, configuration::POLICY),
-    (TAGS, BUCKET_TAGS),
-];
+pub(super) const TAGS: &str = BucketSetting::Tags.site_field().expect("sites share it");
+const PUBLIC_ACCESS: &str = BucketSetting::PublicAccess.site_field().expect("sites share it");
 
 const NOT_PUBLIC: &[u8] =
     b"<PublicAccessBlockConfiguration><BlockPublicAcls>true</BlockPublicAcls>\
@@ -45,6 +38,11 @@ enum BucketDeletion {
     HasVersions,
     /// The bucket is empty, but deleting it would drop deletes that other sites still need.
     HasPendingDeletes,
+}
+
+/// The field and the stored name of each setting that sites share as it is stored.
+fn shared_settings() -> Vec<(&'static str, &'static str)> {
+    BucketSetting::ALL.iter().filter_map(|it| Some((it.site_field()?, it.name()))).collect()
 }
 
 fn deletes_pending() -> S3Error {
@@ -63,7 +61,7 @@ impl SiteGroup<'_> {
             (ENCRYPTION, bucket.encryption.as_ref().map(encryption::document)),
             (QUOTA, bucket.quota_bytes.map(|bytes| bytes.to_string())),
         ];
-        for (field, setting) in SETTINGS {
+        for (field, setting) in shared_settings() {
             let kept = store.buckets().setting(name, setting).await?;
             fields.push((field, kept.map(|text| String::from_utf8_lossy(&text).into_owned())));
         }
@@ -213,9 +211,9 @@ impl SiteGroup<'_> {
             true => Ok(false),
             false => self.same_bucket(name, found.mark).await.map(|_| true),
         };
-        let mut settings = SETTINGS;
+        let mut settings = shared_settings();
         // A public access block is set before the policy that it restricts, and removed after it.
-        if !wanted.contains_key(PUBLIC_ACCESS) {
+        if wanted.contains_key(PUBLIC_ACCESS) {
             settings.reverse();
         }
         for (field, setting) in settings {

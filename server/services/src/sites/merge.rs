@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 /// The field of a bucket that holds its policy.
-pub const POLICY: &str = "policy";
+pub const POLICY: &str = basalt_store::BucketSetting::Policy.site_field().expect("sites share it");
 pub const SECRET: &str = "secret";
 
 /// Item kinds in the order in which they are applied: dependencies come first.

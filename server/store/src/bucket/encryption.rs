@@ -5,13 +5,14 @@ use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
 use super::Buckets;
+use super::setting_table::BucketSetting;
 use crate::api::bucket_config::DefaultEncryption;
 use crate::encryption::RequestedEncryption;
 use crate::error::{EncryptionError, Error, Result};
 use crate::format::bucket::Value;
 
-/// Holds `SSE-C` or `NONE`. Nodes of earlier releases could not read a bucket record with another bit.
-const BLOCKED: &str = "blocked-encryption";
+/// Nodes of earlier releases could not read a bucket record with another bit.
+const BLOCKED: BucketSetting = BucketSetting::BlockedEncryption;
 
 impl Buckets {
     /// Whether an object that is written to the bucket now is encrypted.
@@ -25,12 +26,12 @@ impl Buckets {
 
     /// Whether the bucket refuses new SSE-C objects; `None` if that was not configured.
     pub async fn blocks_customer_keys(&self, bucket: &str) -> Result<Option<bool>> {
-        Ok(self.setting(bucket, BLOCKED).await?.map(|stored| stored != "NONE"))
+        Ok(self.setting(bucket, BLOCKED.name()).await?.map(|stored| stored != "NONE"))
     }
 
     pub async fn block_customer_keys(&self, bucket: &str, blocks: Option<bool>) -> Result<()> {
         let stored = blocks.map(|blocks| Bytes::from(if blocks { "SSE-C" } else { "NONE" }));
-        self.set_setting(bucket, BLOCKED, stored).await
+        self.set_setting(bucket, BLOCKED.name(), stored).await
     }
 
     /// Fails if the request brings a customer's key for a write to a bucket that blocks SSE-C.

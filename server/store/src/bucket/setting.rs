@@ -16,6 +16,7 @@ use futures_util::FutureExt;
 use futures_util::future::{LocalBoxFuture, try_join_all};
 
 use super::Buckets;
+use super::setting_table::BucketSetting;
 use crate::api::Condition;
 use crate::error::{Error, Result};
 use crate::format::restriction::{Edit, Restriction};
@@ -26,11 +27,10 @@ use crate::sets::Feature;
 use crate::shared_read::{Fetched, LEASE_EXPIRY, Leased};
 
 /// The only setting that can have a pending restriction.
-const POLICY: &str = "policy";
-const CACHED: [&str; 5] = [POLICY, "public-access", "ownership", "cors", "blocked-encryption"];
+const POLICY: &str = BucketSetting::Policy.name();
 
-/// One core's cache of a bucket's [`CACHED`] settings.
-pub(super) type CachedSettings = [Rc<Leased<Option<Bytes>>>; CACHED.len()];
+/// One core's cache of a bucket's settings.
+pub(super) type CachedSettings = [Rc<Leased<Option<Bytes>>>; BucketSetting::ALL.len()];
 
 fn setting_key(bucket: Incarnation, name: &str) -> Key {
     Key::new(Keyspace::System, bucket, name.as_bytes())
@@ -47,10 +47,9 @@ impl Buckets {
     }
 
     /// A setting that object requests consult, with every change that was acknowledged before this call.
-    pub async fn cached_setting(&self, bucket: &str, name: &'static str) -> Result<Option<Bytes>> {
-        let index =
-            CACHED.iter().position(|cached| *cached == name).expect("the setting is cached");
-        let cache = &self.state.settings.of(bucket)[index];
+    pub async fn cached_setting(&self, bucket: &str, setting: BucketSetting) -> Result<Option<Bytes>> {
+        assert!(setting.is_cached(), "a change of {setting:?} does not wait for caches");
+        let (name, cache) = (setting.name(), &self.state.settings.of(bucket)[setting as usize]);
         let fetcher = || {
             let (this, bucket) = (self.detached(), bucket.to_owned());
             move || {
@@ -148,7 +147,7 @@ impl Buckets {
             }
             let content = value.map(|value| self.content_of(name, value));
             records.write(&key, Expected::Anything, content).await?;
-            self.await_cache_expiry(key.bucket(), &[name]).await;
+            self.await_cache_expiry(key.bucket(), |cached| cached == name).await;
             Ok(())
         })
     }
@@ -188,16 +187,17 @@ impl Buckets {
 
     /// Waits until no core has cached a setting of a bucket that is closing.
     pub(super) async fn await_settings_expiry(&self, bucket: Incarnation) {
-        self.await_cache_expiry(bucket, &CACHED).await;
+        self.await_cache_expiry(bucket, |_| true).await;
     }
 
     /// A setting that was never written needs no wait.
-    async fn await_cache_expiry(&self, bucket: Incarnation, names: &[&str]) {
+    async fn await_cache_expiry(&self, bucket: Incarnation, is_changed: impl Fn(&str) -> bool) {
         let records = self.values().records();
-        let read = async |name: &&str| {
+        let read = async |name: &str| {
             records.read(&setting_key(bucket, name), Consistency::Linearizable).await
         };
-        let reads = try_join_all(names.iter().filter(|name| CACHED.contains(name)).map(read)).await;
+        let cached = BucketSetting::ALL.iter().filter(|it| it.is_cached()).map(|it| it.name());
+        let reads = try_join_all(cached.filter(|name| is_changed(name)).map(read)).await;
         if !reads.is_ok_and(|reads| reads.iter().all(|read| !read.was_written())) {
             self.runtime().sleep(LEASE_EXPIRY).await;
         }
