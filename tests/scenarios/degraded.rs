@@ -130,7 +130,7 @@ fn the_schedule_of_the_comparison_survives_restarts() {
             let skew = WallSkew { offset_ms: hours_later * 3_600_000, drift_ppm: 0 };
             story.shared.serving()[0].cores.iter().for_each(|core| core.set_wall(skew));
             story.pass(6 * MINUTE).await;
-            let schedule = story.store().repair().comparison_schedule(SET).await;
+            let schedule = story.store().repair().comparison_pass(SET).await;
             schedule.expect("all drives are online").finished_ms
         };
         let first = restart_and_wait(0).await;

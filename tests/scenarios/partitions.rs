@@ -145,7 +145,7 @@ async fn check_repair(cluster: &ScriptedCluster, store: &Store) {
 
     let now_ms = store.runtime().wall().0;
     let is_compared = async || {
-        let schedule = store.repair().comparison_schedule(SetIndex(0)).await;
+        let schedule = store.repair().comparison_pass(SetIndex(0)).await;
         schedule.is_ok_and(|schedule| schedule.finished_ms > Some(now_ms))
     };
     await_work(cluster, "comparison", is_compared).await;

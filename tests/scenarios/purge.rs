@@ -9,7 +9,7 @@ use basalt_cluster::workers::purge::PAUSE;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::units::{DriveIndex, Keyspace, SetIndex};
 use basalt_store::error::SourceError;
-use basalt_store::repair::schedule::Schedule;
+use basalt_store::repair::progress::comparison_key;
 use basalt_store::watermark::Watermark;
 use basalt_store::{
     BodyDigests, Checksum, CompletionClaims, Condition, Deletion, Error, NewUpload, PartName, Put,
@@ -43,7 +43,7 @@ async fn counts(story: &ScriptedCluster) -> Vec<(u64, usize, usize)> {
         let mut fixed = 0;
         let watermarks =
             (0..drive.map().drive_count() as u8).map(|at| Watermark::key(DriveIndex(at)));
-        for key in watermarks.chain([Schedule::key()]) {
+        for key in watermarks.chain([comparison_key()]) {
             let reply = drive.handle(Request::Digest { key, payload: false }).await;
             fixed += u64::from(matches!(reply, Reply::Digest(digest) if !digest.slots.is_empty()));
         }

@@ -34,6 +34,7 @@ pub mod object;
 pub mod repair;
 pub mod replication_queue;
 mod store;
+mod stored_pass;
 pub mod testing;
 #[cfg(test)]
 mod tests;
@@ -58,6 +59,7 @@ pub use repair::Repair;
 pub use repair::lost::LOST_AFTER;
 pub use replication_queue::{PendingRemoval, ReplicaOrigin, ReplicationQueue};
 pub use store::Store;
+pub use stored_pass::StoredPass;
 pub use upload::Uploads;
 pub use upload::checksums::Hasher;
 pub use upload::large_put::PUT_BYTES_MAX;

@@ -20,7 +20,7 @@ mod closed_bucket;
 pub(crate) mod differences;
 pub(crate) mod lost;
 mod replacement;
-pub mod schedule;
+pub mod progress;
 pub mod settle;
 mod undecided;
 

@@ -1,15 +1,11 @@
 //! The daily comparison of a set's drives, which finds keys that they hold differently without knowing it. Of several
 //! nodes, the set's owner runs it.
-//!
-//! The time of the last comparison and the position of the current one are stored on the set, so restarts neither
-//! postpone a comparison nor send it back to its beginning.
 
 use std::time::Duration;
 
 use basalt_engine::seam::{Clock, WallMs};
 use basalt_engine::units::SetIndex;
-use basalt_store::repair::schedule::Schedule as StoredSchedule;
-use basalt_store::{Result, Store};
+use basalt_store::{Result, Store, StoredPass};
 
 use crate::runner::{Context, Next, Reporter, Schedule, StepResult, Worker};
 
@@ -21,8 +17,8 @@ pub(super) struct Comparison {
     store: Store,
     set: SetIndex,
     period: Duration,
-    /// The schedule as the previous step stored it, while a pass continues.
-    in_progress: Option<StoredSchedule>,
+    /// The position as the previous step stored it, while a pass continues.
+    in_progress: Option<StoredPass>,
 }
 
 impl Worker for Comparison {
@@ -55,7 +51,7 @@ impl Comparison {
         let (store, set) = (&self.store, self.set);
         let mut stored = match self.in_progress.take() {
             Some(stored) => stored,
-            None => store.repair().comparison_schedule(set).await?,
+            None => store.repair().comparison_pass(set).await?,
         };
         reporter.restore_last_pass(stored.finished_ms.map(WallMs));
         if !stored.is_due(store.runtime().wall().0, self.period) {
@@ -75,7 +71,7 @@ impl Comparison {
             stored.finished_ms = Some(store.runtime().wall().0);
         }
         stored.resume_after = next;
-        store.repair().save_comparison_schedule(set, &stored).await?;
+        store.repair().save_comparison_pass(set, &stored).await?;
         if stored.resume_after.is_some() {
             self.in_progress = Some(stored);
             return Ok(Next::Continue);

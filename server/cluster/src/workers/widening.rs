@@ -1,16 +1,12 @@
 //! The daily pass that returns the versions of a set to full width, if an outage or a slow drive left
 //! them with fewer data shards. Of several nodes, the set's owner runs it.
-//!
-//! Its position is a cluster record, so restarts neither postpone a pass nor send it back to its beginning.
 
 use std::time::Duration;
 
 use basalt_engine::seam::{Clock, Moment, WallMs};
-use basalt_engine::units::{Key, SetIndex};
+use basalt_engine::units::SetIndex;
 use basalt_jobs::Jobs;
-use basalt_store::minio::to_json;
-use basalt_store::{Feature, Result, Store};
-use serde::{Deserialize, Serialize};
+use basalt_store::{Feature, Result, Store, StoredPass};
 
 use crate::runner::{Context, Next, Reporter, Schedule, StepResult, Worker};
 
@@ -23,19 +19,12 @@ const PAUSE: Duration = Duration::from_secs(5);
 /// The worker sleeps this many times as long as a step took that found nothing to do.
 const REST_FACTOR: u32 = 4;
 
-#[derive(Clone, Default, Serialize, Deserialize)]
-#[serde(default)]
-struct Position {
-    finished_ms: Option<u64>,
-    resume_after: Option<Vec<u8>>,
-}
-
 pub(super) struct Widening {
     store: Store,
     set: SetIndex,
     period: Duration,
     /// The position of the pass that this node is in, and when it was stored.
-    in_progress: Option<(Position, Moment)>,
+    in_progress: Option<(StoredPass, Moment)>,
     /// Whether the log already says that this pass had to wait.
     has_logged_pause: bool,
 }
@@ -75,19 +64,15 @@ impl Widening {
         }
         let (mut position, mut saved_at) = match self.in_progress.take() {
             Some(known) => known,
-            None => {
-                let stored = store.values().get(&name).await?;
-                (stored.and_then(|it| serde_json::from_slice(&it).ok()).unwrap_or_default(), began)
-            }
+            None => (StoredPass::from_json(store.values().get(&name).await?.unwrap_or_default()), began),
         };
         reporter.restore_last_pass(position.finished_ms.map(WallMs));
-        let is_recent = |ms: u64| u128::from(clock.wall().0.abs_diff(ms)) < self.period.as_millis();
-        if position.resume_after.is_none() && position.finished_ms.is_some_and(is_recent)
+        if !position.is_due(clock.wall().0, self.period)
             || !store.rebalancer().has_all_drives(set).await
         {
             return Ok(Next::Interval);
         }
-        let after = position.resume_after.take().and_then(|it| Key::from_stored(it.into()));
+        let after = position.resume_after.take();
         let step = store.rebalancer().widen_some(set, after.clone()).await?;
         let (is_over, has_advanced) = (step.ends_pass(), step.resume_after != after);
         reporter.add_processed(step.versions);
@@ -107,11 +92,11 @@ impl Widening {
             );
         }
         self.has_logged_pause = !is_over && (self.has_logged_pause || step.is_paused);
-        position.resume_after = step.resume_after.map(|key| key.as_bytes().to_vec());
+        position.resume_after = step.resume_after;
         position.finished_ms = is_over.then(|| clock.wall().0).or(position.finished_ms);
         if is_over || has_advanced && clock.now().since(saved_at) >= SAVE_INTERVAL {
             let before = store.values().get_for_update(&name).await?;
-            store.values().update(before, Some(to_json(&position))).await?;
+            store.values().update(before, Some(position.to_json())).await?;
             saved_at = clock.now();
         }
         if is_over {
