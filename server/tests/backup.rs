@@ -70,6 +70,7 @@ fn check_objects(client: &Client, numbers: impl Iterator<Item = usize>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_server_starts_on_a_backup_that_was_taken_under_writes() {
     for (drives, copied) in [("d", "drive1"), ("d{1...4}", "drive{1...4}")] {
         let mut cluster = start(drives);
@@ -120,6 +121,7 @@ fn a_server_starts_on_a_backup_that_was_taken_under_writes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_is_about_as_large_as_the_data_that_is_left() {
     let mut cluster = start("d");
     let is_kept = |number: &usize| number % 8 == 2;
@@ -141,6 +143,7 @@ fn a_backup_is_about_as_large_as_the_data_that_is_left() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_server_starts_on_an_interrupted_backup() {
     let mut cluster = start("d{1...2}");
     let archive = backup(&cluster, "-").output().unwrap().stdout;
@@ -194,6 +197,7 @@ fn a_backup_needs_root_and_overwrites_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_administrator_takes_a_backup_while_the_access_of_root_is_off() {
     let mut cluster = start("d");
     cluster.stop(0);
@@ -209,6 +213,7 @@ fn an_administrator_takes_a_backup_while_the_access_of_root_is_off() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn objects_that_are_encrypted_on_a_tier_or_being_overwritten_are_not_called_unreadable() {
     let (tier, mut cluster) = (start("d"), start("d{1...4}"));
     cluster.stop(0);
@@ -265,6 +270,7 @@ fn corrupt(drive: &Path, needle: &str) {
 
 /// The server has not read the damaged blocks since its start.
 #[test]
+#[ignore = "slow"]
 fn a_backup_with_unreadable_versions_is_written_names_them_and_fails() {
     let mut cluster = start("d");
     let client = cluster.client(0);
@@ -315,6 +321,7 @@ fn a_backup_with_unreadable_versions_is_written_names_them_and_fails() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_with_an_unreadable_policy_or_part_of_an_open_upload_names_them_and_fails() {
     let mut cluster = start("d");
     let client = cluster.client(0);
@@ -342,6 +349,7 @@ fn a_backup_with_an_unreadable_policy_or_part_of_an_open_upload_names_them_and_f
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_fails_if_its_unreadable_versions_are_overwritten_or_deleted_meanwhile() {
     let mut cluster = start("d");
     let client = cluster.client(0);
@@ -366,6 +374,7 @@ fn a_backup_fails_if_its_unreadable_versions_are_overwritten_or_deleted_meanwhil
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_drive_verifies_the_shards_of_its_snapshot_that_it_has_freed_since() {
     let mut cluster = start("d");
     for (name, bytes) in [("small", 20_000), ("large", 600_000)] {
@@ -394,6 +403,7 @@ fn a_drive_verifies_the_shards_of_its_snapshot_that_it_has_freed_since() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_is_whole_while_another_drive_has_what_one_has_lost() {
     let mut cluster = start("d{1...2}");
     let runs = [&b"needle one"[..], &vec![7; 3 << 20], b"needle two"].concat();
@@ -407,6 +417,7 @@ fn a_backup_is_whole_while_another_drive_has_what_one_has_lost() {
 
 /// The copy has the start of the data file from before, and the rest from after, the reuse of space.
 #[test]
+#[ignore = "slow"]
 fn a_server_on_a_torn_copy_says_so_and_is_not_healthy() {
     let mut cluster = start("d");
     let (copy, original) = (cluster.path("torn/basalt.data"), cluster.path("d/basalt.data"));
@@ -442,6 +453,7 @@ fn a_server_on_a_torn_copy_says_so_and_is_not_healthy() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_server_on_four_drives_that_were_copied_one_by_one_says_so_and_is_not_healthy() {
     let mut cluster = start("d{1...4}");
     fs::create_dir(cluster.path("torn")).unwrap();
@@ -465,6 +477,7 @@ fn a_server_on_four_drives_that_were_copied_one_by_one_says_so_and_is_not_health
 
 /// Each drive has another version of the object, and none is old enough to be out of date.
 #[test]
+#[ignore = "slow"]
 fn drives_that_were_copied_within_a_second_fail_the_health_check_while_an_object_is_lost() {
     let mut cluster = start("d{1...4}");
     let copy = |cluster: &Cluster, drive: &str, to: &str| {

@@ -170,6 +170,7 @@ fn patterns_report_first_and_repeated_reads_apart_and_leave_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_documented_permissions_are_needed_and_enough_with_https_and_a_region() {
     let cluster = start(2, "https", &[("BASALT_REGION", "north")]);
     bench(&cluster, &["--certs-dir=."], &user("both"), 0);

@@ -222,6 +222,7 @@ fn redis_gets_every_event() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn redis_keeps_a_hash_of_the_objects() {
     let Some(mut setup) = Setup::new(Kind::Redis) else { return };
     check_namespace(&mut setup, "key=objects");
@@ -319,6 +320,7 @@ mod full {
     use super::*;
 
     #[test]
+    #[ignore = "slow"]
     fn kafka_gets_every_event_and_the_audit_log() {
         let Some(mut setup) = Setup::new(Kind::Kafka) else { return };
         check_delivery(&mut setup);
@@ -348,6 +350,7 @@ mod full {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn rabbitmq_gets_every_event() {
         let Some(mut setup) = Setup::new(Kind::Amqp) else { return };
         check_delivery(&mut setup);
@@ -356,6 +359,7 @@ mod full {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn mosquitto_gets_every_event() {
         let Some(mut setup) = Setup::new(Kind::Mqtt) else { return };
         check_delivery(&mut setup);
@@ -365,6 +369,7 @@ mod full {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn postgres_gets_every_event() {
         let Some(mut setup) = Setup::new(Kind::Postgres) else { return };
         check_delivery(&mut setup);
@@ -375,6 +380,7 @@ mod full {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn postgres_needs_rights_only_to_its_table_and_sets_a_rejected_row_aside() {
         let Some(setup) = Setup::new(Kind::Postgres) else { return };
         setup.broker.query(&format!(
@@ -389,6 +395,7 @@ mod full {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn postgres_changes_nothing_for_other_clients_of_a_pool() {
         let Some(setup) = Setup::new(Kind::Postgres) else { return };
         let pool = setup.broker.start_pool();
@@ -406,6 +413,7 @@ mod full {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn postgres_keeps_a_table_of_the_objects() {
         let Some(mut setup) = Setup::new(Kind::Postgres) else { return };
         check_namespace(&mut setup, "table=objects");

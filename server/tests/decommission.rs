@@ -103,6 +103,7 @@ fn work(client: &Client, mut count: usize, is_over: &AtomicBool) -> usize {
 }
 
 #[test]
+#[ignore = "slow"]
 fn pools_are_decommissioned_while_nodes_are_killed() {
     let mut cluster = new_cluster(POOL, &[0, 1, 2]);
     let (client, mut prng, mut count) =
@@ -188,6 +189,7 @@ fn pools_are_decommissioned_while_nodes_are_killed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_are_renamed_and_drives_change_nodes_without_healing() {
     let mut cluster = new_cluster(ONE_DRIVE, &[0, 1, 2, 3]);
     (0..20).map(object).for_each(|(path, body)| cluster.client(0).put(&path, &body));

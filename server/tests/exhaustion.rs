@@ -100,6 +100,7 @@ fn a_node_rejoins_while_a_client_holds_all_the_connections_that_it_can_get() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn unfinished_anonymous_forms_stay_within_the_memory_budget() {
     const FORM_BYTES: usize = 2 << 20;
     let mut cluster = new_cluster(1);

@@ -27,6 +27,7 @@ fn has_default_classes(cluster: &Cluster, node: usize) -> Option<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_idle_cluster_stops_polling_and_still_follows_its_settings() {
     let mut cluster = Cluster::new(server_program!(), NODES).with(&VARIABLES);
     cluster.drives = (0..NODES).map(|node| cluster.drive_url(node, &format!("d{node}"))).collect();

@@ -197,6 +197,7 @@ fn drives_of_released_servers_are_read_and_written() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn drives_of_released_servers_are_read_with_any_one_missing() {
     for image in images() {
         for missing in DRIVES {
@@ -237,6 +238,7 @@ fn old_drives_get_the_current_notice_and_format_1_logs_its_upgrade() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn drives_of_released_servers_are_rescued() {
     for path in images() {
         let mut image = Image::unpack(&path);

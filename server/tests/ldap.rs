@@ -121,6 +121,7 @@ impl Setup {
 }
 
 #[test]
+#[ignore = "slow"]
 fn certificates() {
     let Some(mut setup) = Setup::new() else { return };
     let start_tls = format!("server_addr={} server_starttls=on", setup.plain);
@@ -158,6 +159,7 @@ fn certificates() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn filters() {
     let Some(setup) = Setup::new() else { return };
     for (filter, finds) in [

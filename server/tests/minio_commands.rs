@@ -87,6 +87,7 @@ fn credentials_and_the_master_key_come_from_files() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_pool_from_a_file_is_examined_served_and_decommissioned_by_its_name() {
     let mut cluster = Cluster::new(server_program!(), 1);
     let write = |cluster: &Cluster, pools: &str| {

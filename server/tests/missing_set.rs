@@ -202,6 +202,7 @@ fn upload(client: &Client, path: &str, content: &[u8]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_serves_without_the_last_of_four_sets() {
     let mut deployment = Deployment::new(4, 4);
     deployment.kill_node(3);
@@ -209,6 +210,7 @@ fn a_cluster_serves_without_the_last_of_four_sets() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_serves_without_the_last_of_two_sets() {
     let mut deployment = Deployment::new(2, 2);
     deployment.kill_node(1);
@@ -221,6 +223,7 @@ fn a_single_node_serves_without_its_last_set() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_serves_without_the_first_of_four_sets() {
     let mut deployment = Deployment::new(4, 4);
     deployment.kill_node(0);
@@ -240,6 +243,7 @@ fn a_single_node_serves_without_its_first_set() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_whose_drives_all_hang_starts_and_serves_the_other_sets() {
     let mut deployment = Deployment::new(2, 2);
     deployment.cluster.stop(1);

@@ -53,6 +53,7 @@ fn await_rebalance(client: &Client, is_wanted: impl Fn(&Value) -> bool) -> Value
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_pool_is_added_to_a_node_and_takes_its_share() {
     let mut cluster = Cluster::new(server_program!(), 1);
     let client = cluster.client(0);

@@ -221,6 +221,7 @@ fn a_layout_that_is_impossible_or_worse_is_refused_with_a_good_one() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cancelled_reshape_moves_the_data_back() {
     let mut cluster = cluster(1);
     let five = directories(&cluster, 1..=5);
@@ -239,6 +240,7 @@ fn a_cancelled_reshape_moves_the_data_back() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_reshape_continues_after_a_drive_is_replaced() {
     let mut cluster = cluster(1);
     let five = directories(&cluster, 1..=5);
@@ -326,6 +328,7 @@ fn move_plan_away(cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_restore_over_a_complete_reshape_is_refused_until_either_remedy() {
     let (mut cluster, five, kept) = back_up_and_reshape();
     await_phase(&cluster, "complete");
@@ -345,6 +348,7 @@ fn a_restore_over_a_complete_reshape_is_refused_until_either_remedy() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_restore_to_a_planned_reshape_is_not_replaced_by_the_later_drives() {
     let mut cluster = cluster(1);
     let all = directories(&cluster, 1..=3);
@@ -385,6 +389,7 @@ fn a_restore_to_a_planned_reshape_is_not_replaced_by_the_later_drives() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_restore_over_a_running_or_cancelled_reshape_is_refused_until_the_remedy() {
     for is_cancelled in [false, true] {
         let (mut cluster, five, kept) = back_up_and_reshape();
@@ -406,6 +411,7 @@ fn a_restore_over_a_running_or_cancelled_reshape_is_refused_until_the_remedy() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_restore_from_the_middle_of_a_reshape_outlasts_a_later_plan() {
     let (mut cluster, five, kept) = back_up_and_reshape();
     cluster.stop(0);
@@ -426,6 +432,7 @@ fn a_restore_from_the_middle_of_a_reshape_outlasts_a_later_plan() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_missed_the_end_deletes_only_the_drives_that_took_part() {
     let (mut cluster, five, kept) = back_up_and_reshape();
     cluster.stop(0);
@@ -446,6 +453,7 @@ fn a_node_that_missed_the_end_deletes_only_the_drives_that_took_part() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_missed_the_end_of_a_cancellation_deletes_the_new_drives() {
     let (mut cluster, five, kept) = back_up_and_reshape();
     cluster.stop(0);
@@ -461,6 +469,7 @@ fn a_node_that_missed_the_end_of_a_cancellation_deletes_the_new_drives() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_is_restored_to_the_middle_of_a_reshape_catches_up_with_its_peers() {
     let mut cluster = cluster(4);
     cluster.drives = urls(&cluster, 0..4, 1);
@@ -484,6 +493,7 @@ fn a_node_that_is_restored_to_the_middle_of_a_reshape_catches_up_with_its_peers(
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_single_drive_adds_a_pool_and_is_decommissioned() {
     let mut cluster = cluster(1);
     let single = directories(&cluster, 0..=2).remove(0);
@@ -614,6 +624,7 @@ fn capacity(client: &Client) -> u64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_versions_of_one_key_may_exceed_the_free_space() {
     // Each turn waits about a minute for the space of the one before.
     let mut cluster = cluster(1).polling(Duration::from_millis(200), 4500);
@@ -640,6 +651,7 @@ fn the_versions_of_one_key_may_exceed_the_free_space() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn drives_that_are_85_percent_full_are_reshaped() {
     let mut cluster = cluster(1);
     let five = directories(&cluster, 1..=5);
@@ -773,6 +785,7 @@ fn grow(drives: usize, layouts: &[(std::ops::Range<usize>, usize)]) -> (Cluster,
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_drive_grows_to_five_nodes_without_a_failed_request() {
     let (mut cluster, kept) = grow(1, &[(0..1, 4), (0..1, 5), (0..4, 2), (0..5, 2), (1..5, 2)]);
     cluster.start_nodes(&[1, 2, 4], &[]);
@@ -780,6 +793,7 @@ fn one_drive_grows_to_five_nodes_without_a_failed_request() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_node_becomes_three_that_each_get_another_drive() {
     let (mut cluster, kept) = grow(2, &[(0..3, 2), (0..3, 3)]);
     cluster.start_nodes(&[1, 2], &[]);
@@ -787,6 +801,7 @@ fn one_node_becomes_three_that_each_get_another_drive() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_corrupt_version_is_named_and_moves_as_lost_on_request() {
     const NEEDLE: &[u8] = b"the bytes that rot";
     let mut cluster = cluster(1);

@@ -101,6 +101,7 @@ fn skip(reason: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_directory_an_archive_and_a_pipe_are_restored_sparsely() {
     for (drives, target) in [("d", "new/r"), (FOUR, "new/r{1...4}")] {
         let mut cluster = backed_up(drives);
@@ -184,6 +185,7 @@ fn unsuitable_drives_are_refused_and_nothing_is_made() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_drive_that_the_backup_left_out_is_emptied_and_healed() {
     let mut cluster = backed_up(FOUR);
     cluster.client(0).call("DELETE", "/lake/later", b"");
@@ -203,6 +205,7 @@ fn a_drive_that_the_backup_left_out_is_emptied_and_healed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_of_0_4_0_that_lacks_a_drive_is_not_called_whole_and_replaces_no_drive() {
     let mut cluster = backed_up(FOUR);
     cluster.stop(0);
@@ -221,6 +224,7 @@ fn a_backup_of_0_4_0_that_lacks_a_drive_is_not_called_whole_and_replaces_no_driv
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_whose_check_failed_is_not_called_whole() {
     let cluster = backed_up(FOUR);
     let failed = r#"s/"check_failed":false/"check_failed":true/"#;
@@ -229,6 +233,7 @@ fn a_backup_whose_check_failed_is_not_called_whole() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_of_0_4_0_is_restored_and_says_what_was_not_checked() {
     let mut cluster = backed_up(FOUR);
     cluster.stop(0);
@@ -243,6 +248,7 @@ fn a_backup_of_0_4_0_is_restored_and_says_what_was_not_checked() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn root_gives_new_files_to_the_owner_of_their_directory() {
     if !rustix::process::geteuid().is_root() {
         return skip("root");

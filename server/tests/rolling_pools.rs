@@ -135,6 +135,7 @@ fn drop_pool(cluster: &mut Cluster, balancer: &Balancer) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn pools_are_added_and_dropped_by_rolling_restarts() {
     let mut cluster = Cluster::new(server_program!(), NODES)
         .with(&VARIABLES)

@@ -78,6 +78,7 @@ fn no_request_fails_once_the_node_is_live() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_idle_node_with_64_cores_needs_little_memory() {
     let mut cluster = new_node("64");
     for bucket in ["first-start", "later-start"] {
@@ -97,6 +98,7 @@ fn can_split_huge_pages() -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn load_gets_huge_pages_and_its_memory_is_released_afterwards() {
     if !can_split_huge_pages() {
         let reason = "It needs Linux 6.12 with transparent huge pages.";

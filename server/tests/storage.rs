@@ -195,6 +195,7 @@ fn a_file_that_is_truncated_while_the_server_runs_is_noticed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_drive_without_its_start_is_restored_or_refused_and_never_formatted() {
     const BYTES: usize = 300_000;
     for drives in ["d1", "d{1...4}"] {
@@ -251,6 +252,7 @@ fn capacity_stays_while_drives_grow_and_follows_the_file_system() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn four_drives_take_at_most_128_mib_when_new_and_after_everything_is_deleted() {
     let mut cluster = new_node(&[]).polling(Duration::from_millis(500), 600);
     let is_small = |cluster: &Cluster| {

@@ -383,6 +383,7 @@ fn overflowed_data_is_read() {
 
 /// The worker that reads overflow records makes its first pass after 20 s.
 #[test]
+#[ignore = "slow"]
 fn overflowed_data_returns_to_its_set() {
     let cluster = read_overflow();
     cluster.await_line(0, &["released data that this erasure set took", "left=0"]);

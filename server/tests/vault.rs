@@ -287,6 +287,7 @@ fn drives_of_format_7_with_the_keys_of_a_service_are_read() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_token_with_only_the_manuals_policy_works_and_is_replaced_before_it_expires() {
     let Some(mut setup) = Setup::new() else { return };
     let write_token = |setup: &Setup, seconds: u64| {

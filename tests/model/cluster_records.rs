@@ -386,6 +386,7 @@ fn walk(seed: u64, canary: Option<Canary>) -> Vec<Call> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn cluster_records_are_linearizable() {
     let mut finished = 0;
     for seed in 0..if super::is_long() { 50 * WALKS } else { WALKS } {

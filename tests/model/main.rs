@@ -70,6 +70,7 @@ fn races() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn faults() {
     explore_all(setups::faults(), setups::faults_long());
 }
@@ -86,7 +87,7 @@ fn walks() {
     let (walked, violation) = walk_all(first, walks, |rules| rules);
     if let Some((seed, violation)) = violation {
         violation.steps.iter().enumerate().for_each(|(at, step)| println!("  {at}: {step}"));
-        println!("BASALT_WALK={seed} cargo test -p basalt-model walks");
+        println!("BASALT_WALK={seed} cargo test -p basalt-model walks -- --include-ignored");
         panic!("walk {seed}, {}", violation.what);
     }
     println!("{} walks from {first}, {} events", walked.walks, walked.events);
@@ -94,6 +95,7 @@ fn walks() {
 
 /// Random walks detect each canary too.
 #[test]
+#[ignore = "slow"]
 fn walking_canaries() {
     for canary in canaries::all() {
         let (walked, violation) = walk_all(0, WALKS_LONG, &canary.wrong);
@@ -104,6 +106,7 @@ fn walking_canaries() {
 
 /// The reduced steps give the same observable results as single events.
 #[test]
+#[ignore = "slow"]
 fn reductions() {
     for rules in setups::small() {
         let [(by_steps, observed), (one_by_one, observed_one_by_one)] = observe_both_ways(&rules);
@@ -121,6 +124,7 @@ fn reductions() {
 
 /// Each canary is detected in a configuration that the tests above explore without it.
 #[test]
+#[ignore = "slow"]
 fn canaries() {
     for canary in canaries::all() {
         let Rules { name, drives, .. } = &canary.right;
@@ -152,6 +156,7 @@ fn purges() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn purging_canaries() {
     for mistake in purging::Mistake::ALL {
         let found =

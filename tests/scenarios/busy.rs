@@ -63,6 +63,7 @@ fn stayed(before: &Drives, now: &Drives) -> Vec<bool> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_core_that_is_late_fences_no_drive() {
     with_node(async |node| {
         let before = drives(node);
@@ -78,6 +79,7 @@ fn a_core_that_is_late_fences_no_drive() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn drives_that_are_busy_together_stay() {
     with_node(async |node| {
         let before = drives(node);
@@ -92,6 +94,7 @@ fn drives_that_are_busy_together_stay() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_drive_that_hangs_alone_is_fenced_alone_and_comes_back() {
     with_node(async |node| {
         let before = drives(node);
@@ -108,6 +111,7 @@ fn a_drive_that_hangs_alone_is_fenced_alone_and_comes_back() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn requests_in_flight_fail_when_a_hung_drive_is_fenced() {
     with_node(async |node| {
         node.put("empty", 0).await.expect("it can be written");
@@ -141,6 +145,7 @@ fn requests_in_flight_fail_when_a_hung_drive_is_fenced() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_drive_that_hangs_for_long_is_opened_anew() {
     with_node(async |node| {
         let before = drives(node);
@@ -156,6 +161,7 @@ fn a_drive_that_hangs_for_long_is_opened_anew() {
 
 /// The space of a deleted object with many parts is freed in bulk, not one part at a time.
 #[test]
+#[ignore = "slow"]
 fn the_room_of_many_parts_comes_back_soon() {
     with_node(async |node| {
         node.upload("of many parts", PARTS, 100).await;
@@ -170,6 +176,7 @@ fn the_room_of_many_parts_comes_back_soon() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn full_drives_come_to_rest_and_are_made_whole_when_there_is_room() {
     with_node(async |node| {
         let put = |number: usize| async move {

@@ -132,12 +132,14 @@ fn roomy() -> Setting {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_of_four_drives_are_repaired_without_a_failed_request() {
     assert_eq!(repair(1, roomy(), &[10, 25]), (0, 0));
 }
 
 /// With four drives, such a write needs the vote of the drive that is rebuilding.
 #[test]
+#[ignore = "slow"]
 fn keys_that_one_drive_has_lost_are_written_while_another_rebuilds() {
     tell(1, roomy(), async |story: &ScriptedCluster| {
         corrupt(story, &[10, 25]).await;
@@ -171,6 +173,7 @@ impl Tamper for WholeDrive {
 
 /// A canary for the test above.
 #[test]
+#[ignore = "slow"]
 fn a_page_that_disables_its_whole_drive_is_noticed() {
     let setting = Setting { tamper: Some(Rc::new(WholeDrive)), ..roomy() };
     tell(1, setting, async |story: &ScriptedCluster| {
@@ -180,22 +183,26 @@ fn a_page_that_disables_its_whole_drive_is_noticed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn all_four_drives_are_repaired_in_turns_without_a_failed_request() {
     assert_eq!(repair(2, roomy(), &[5, 15, 25, 35]), (0, 0));
     assert_eq!(repair(3, Setting { nodes: 4, ..roomy() }, &[5, 15, 25, 35]), (0, 0));
 }
 
 #[test]
+#[ignore = "slow"]
 fn shards_whose_rows_are_lost_are_healed() {
     repair(4, roomy(), &[60, 75, 10]);
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_drives_of_two_repair_each_other() {
     repair(5, Setting { drives: 2, parity: 1, ..roomy() }, &[10, 25]);
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_single_drive_repairs_a_page_from_its_mirror() {
     tell(6, Setting { drives: 1, parity: 0, ..roomy() }, async |story: &ScriptedCluster| {
         fill(story).await;
@@ -215,6 +222,7 @@ fn a_single_drive_repairs_a_page_from_its_mirror() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_single_drive_serves_all_keys_but_those_of_a_page_that_lost_both_copies() {
     tell(6, Setting { drives: 1, parity: 0, ..roomy() }, async |story: &ScriptedCluster| {
         corrupt(story, &[10]).await;
@@ -247,6 +255,7 @@ async fn corrupt_needed_page(story: &ScriptedCluster, disk: &SimDisk, nth: usize
 }
 
 #[test]
+#[ignore = "slow"]
 fn lost_counts_are_recomputed_on_all_drives_at_once() {
     for (drives, parity) in [(1, 0), (4, 2)] {
         tell(7, Setting { drives, parity, ..roomy() }, async |story: &ScriptedCluster| {
@@ -319,6 +328,7 @@ async fn assert_recovers(story: &ScriptedCluster, objects: usize) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn half_of_the_drives_recover_from_pages_that_their_journals_need() {
     for (seed, nodes, at) in [(8, 1, &[0, 1]), (9, 4, &[2, 2]), (10, 2, &[0, 5])] {
         tell(seed, Setting { nodes, ..roomy() }, async move |story: &ScriptedCluster| {
@@ -331,6 +341,7 @@ fn half_of_the_drives_recover_from_pages_that_their_journals_need() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn half_of_the_drives_recover_from_the_loss_of_their_only_leaf() {
     for (drives, parity) in [(2, 1), (4, 2)] {
         tell(11, Setting { drives, parity, ..roomy() }, async move |story: &ScriptedCluster| {
@@ -341,6 +352,7 @@ fn half_of_the_drives_recover_from_the_loss_of_their_only_leaf() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_drive_gives_up_its_vote_while_fewer_than_half_are_healthy() {
     tell(12, roomy(), async |story: &ScriptedCluster| {
         let members = story.store().sets().map(SetIndex(0)).drives;
@@ -358,6 +370,7 @@ fn no_drive_gives_up_its_vote_while_fewer_than_half_are_healthy() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_single_drive_serves_reads_when_its_journal_needs_a_lost_page() {
     for nth in [1, 5] {
         tell(
@@ -386,6 +399,7 @@ fn a_single_drive_serves_reads_when_its_journal_needs_a_lost_page() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_evicted_drive_that_returns_with_a_corrupt_page_is_healed() {
     let eviction = Limits { offline_for: Duration::ZERO, tombstones: 0, percent: 0 };
     tell(

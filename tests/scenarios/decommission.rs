@@ -52,6 +52,7 @@ fn a_failed_drive_of_the_pool_needs_no_replacement() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_pool_keeps_its_data_until_a_failed_drive_of_the_destination_is_replaced() {
     with_added_pool(async |cluster: &ScriptedCluster| {
         cluster.machine.places[1][2].unplug();
@@ -64,6 +65,7 @@ fn the_pool_keeps_its_data_until_a_failed_drive_of_the_destination_is_replaced()
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_stopped_rebalance_survives_a_restart_and_its_pool_can_be_removed_again() {
     with_added_pool(async |cluster: &ScriptedCluster| {
         let moved =
@@ -81,6 +83,7 @@ fn a_stopped_rebalance_survives_a_restart_and_its_pool_can_be_removed_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_new_pool_with_a_failed_drive_is_removed_before_its_rebalance_has_ended() {
     with_added_pool(async |cluster: &ScriptedCluster| {
         cluster.machine.places[1][2].unplug();
@@ -132,6 +135,7 @@ fn during_slow_move(delay: Duration, story: impl AsyncFnOnce(&ScriptedCluster, S
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_offline_drive_is_no_obstacle_once_it_has_returned() {
     during_slow_move(MINUTE / 3, async |cluster: &ScriptedCluster, store| {
         let drive = &cluster.machine.places[1][2];
@@ -153,6 +157,7 @@ fn an_offline_drive_is_no_obstacle_once_it_has_returned() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_count_of_moved_keys_does_not_fall_while_a_scan_is_repeated() {
     during_slow_move(Duration::ZERO, async |cluster: &ScriptedCluster, store| {
         cluster.machine.places[0][2].unplug();
@@ -168,6 +173,7 @@ fn the_count_of_moved_keys_does_not_fall_while_a_scan_is_repeated() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_progress_of_a_move_is_true_after_its_node_was_frozen() {
     during_slow_move(MINUTE / 3, async |cluster: &ScriptedCluster, store| {
         processes::pause(&cluster.machine, &cluster.world, 0, MINUTE / 4);

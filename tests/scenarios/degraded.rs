@@ -55,6 +55,7 @@ impl Tamper for Taught {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_least_redundant_objects_are_healed_first() {
     // One page of unsettled keys, and more than one.
     for others in [100, 2_100] {

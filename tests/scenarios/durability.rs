@@ -28,6 +28,7 @@ fn spoil(disks: &[SimDisk], blocks: &[Vec<u64>]) {
 /// A transient failure of a controller, cable or memory module: more drives than the parity return
 /// corrupt data for a while.
 #[test]
+#[ignore = "slow"]
 fn wrong_reads_that_pass_lose_nothing() {
     for seed in 0..10 {
         tell(seed, Setting::default(), async move |story: &ScriptedCluster| {
@@ -92,6 +93,7 @@ async fn check_the_first_two(story: &ScriptedCluster) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_index_that_rots_is_repaired_from_the_other_drives() {
     tell(1, Setting::default(), async |story: &ScriptedCluster| {
         let (before, ..) = rot_indexes(story, 1).await;
@@ -105,6 +107,7 @@ fn an_index_that_rots_is_repaired_from_the_other_drives() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn of_two_damaged_drives_nothing_is_given_up() {
     tell(1, Setting::default(), async |story: &ScriptedCluster| {
         let (before, disks, blocks) = rot_indexes(story, 2).await;
@@ -134,6 +137,7 @@ impl Tamper for Emptied {
 /// Most shards of an object are missing for long enough that it is declared lost. Then they
 /// reappear.
 #[test]
+#[ignore = "slow"]
 fn what_was_lost_is_taken_back() {
     let emptied = Rc::new(Emptied::default());
     let setting =
@@ -165,6 +169,7 @@ fn what_was_lost_is_taken_back() {
 
 /// DeleteBucket races with a PUT, and two of four drives are offline while the bucket is reopened.
 #[test]
+#[ignore = "slow"]
 fn a_bucket_that_is_not_deleted_takes_writes() {
     let mut kept = 0;
     for seed in 0..200 {
@@ -203,6 +208,7 @@ const MS: Duration = Duration::from_millis(1);
 /// An object's data follows its key to an added set, which takes longer than the grace period for
 /// orphans.
 #[test]
+#[ignore = "slow"]
 fn an_object_of_many_parts_follows_its_key() {
     let ms = |from, to| from * MS..to * MS;
     // A decent hard disk.
@@ -242,6 +248,7 @@ fn an_object_of_many_parts_follows_its_key() {
 
 /// Each drive has a core of its own, and none of these serves a request while others change the map.
 #[test]
+#[ignore = "slow"]
 fn the_owners_of_a_divided_set_replace_drives_and_all_read_from_the_new_ones() {
     const SIZES: [usize; 2] = [100, 300_000];
     for seed in 0..24 {
@@ -275,6 +282,7 @@ fn the_owners_of_a_divided_set_replace_drives_and_all_read_from_the_new_ones() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_drive_of_a_divided_set_gets_the_maps_that_it_missed_without_a_request() {
     let setting = Setting { cores: 4, purge_pause: None, ..Setting::default() };
     tell(1, setting, async |story: &ScriptedCluster| {

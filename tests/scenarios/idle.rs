@@ -75,6 +75,7 @@ impl Monitors {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_idle_cluster_sends_little_but_beacons() {
     const SECONDS: u32 = 240;
     for nodes in [4, 12] {

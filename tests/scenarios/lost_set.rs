@@ -92,6 +92,7 @@ async fn check_writable(cluster: &ScriptedCluster) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn any_set_is_replaced_while_the_others_serve() {
     for (nodes, sets, lost) in [(1, 2, &[0][..]), (4, 3, &[2]), (8, 2, &[1]), (2, 4, &[0, 2])] {
         tell(1, Setting { nodes, sets, cores: 2, ..Setting::default() }, async move |cluster| {
@@ -147,6 +148,7 @@ async fn await_epoch(cluster: &ScriptedCluster, set: u16, is_reached: impl Fn(Ep
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_replacement_continues_after_a_power_cut() {
     for seed in 0..12 {
         tell(seed, Setting { nodes: 2, sets: 3, ..Setting::default() }, async move |cluster| {

@@ -132,6 +132,7 @@ async fn begin_move(story: &ScriptedCluster, versions: u32) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn versions_move_to_a_new_pool() {
     assert_linear((15, 1), begin_move, async |story: &ScriptedCluster, versions, name: String| {
         let mover = story.store().for_records();
@@ -177,6 +178,7 @@ async fn replicate(story: &ScriptedCluster, versions: u32) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn replicas_arrive() {
     let nothing = async |_: &ScriptedCluster, _: u32| ();
     assert_linear((100, 0), nothing, async |story: &ScriptedCluster, versions, ()| {
@@ -186,6 +188,7 @@ fn replicas_arrive() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn replicas_are_force_deleted() {
     assert_linear((100, 0), replicate, async |story: &ScriptedCluster, _, ()| {
         let (store, key) = (story.store(), Bytes::from_static(b"key"));
@@ -199,6 +202,7 @@ fn replicas_are_force_deleted() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn replicas_expire() {
     assert_linear((100, 0), replicate, async |story: &ScriptedCluster, _, ()| {
         let (store, noncurrent) = (story.store(), Some(NoncurrentExpiry { days: 0, newer: 1 }));
@@ -234,6 +238,7 @@ pub(crate) fn replication_rules() -> replication::Rules {
 }
 
 #[test]
+#[ignore = "slow"]
 fn pending_replication_is_found_and_noted_between_writes() {
     let nothing = async |_: &ScriptedCluster, _: u32| ();
     assert_linear((100, 0), nothing, async |story: &ScriptedCluster, versions, ()| {
@@ -269,6 +274,7 @@ fn pending_replication_is_found_and_noted_between_writes() {
 /// Each version has more parts than a record lists, so it has a manifest. Each removal triggers a
 /// check of its parts.
 #[test]
+#[ignore = "slow"]
 fn parts_of_removed_versions_are_released() {
     let upload = async |story: &ScriptedCluster, versions: u32| {
         for _ in 0..versions {
@@ -300,6 +306,7 @@ fn parts_of_removed_versions_are_released() {
 
 /// The cache of one core knows nothing of what the other one has written and removed.
 #[test]
+#[ignore = "slow"]
 fn the_latest_replica_is_current_whichever_core_has_written_or_removed_others() {
     tell(1, Setting { cores: 2, ..Setting::default() }, async |story: &ScriptedCluster| {
         story.pass(10 * SECOND).await;

@@ -71,6 +71,7 @@ fn outlasts_pauses(
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_put_waits_for_a_node_that_stands_still() {
     for bytes in SIZES {
         outlasts_pauses(two_nodes, 1, async move |story: &ScriptedCluster| {
@@ -81,6 +82,7 @@ fn a_put_waits_for_a_node_that_stands_still() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn versions_are_made_and_removed_meanwhile() {
     outlasts_pauses(two_nodes, 1, async |story: &ScriptedCluster| {
         let (store, key) = (story.store(), Bytes::from_static(b"key"));
@@ -109,6 +111,7 @@ fn versions_are_made_and_removed_meanwhile() {
 
 /// The other drives are a write quorum for the record, but hold too few shards of its parts.
 #[test]
+#[ignore = "slow"]
 fn an_upload_of_low_parity_is_completed_meanwhile() {
     let low_parity = |frames| Setting { drives: 8, parity: 1, ..four_nodes(frames) };
     outlasts_pauses(low_parity, 1, async |story: &ScriptedCluster| {
@@ -118,6 +121,7 @@ fn an_upload_of_low_parity_is_completed_meanwhile() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_bucket_is_made_and_deleted_meanwhile() {
     outlasts_pauses(four_nodes, 3, async |story: &ScriptedCluster| {
         story.store().buckets().create("other").await.map_err(shown)?;
@@ -126,6 +130,7 @@ fn a_bucket_is_made_and_deleted_meanwhile() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_stays_away_is_waited_for_some_seconds_and_only_where_it_is_needed() {
     let puts = |setting| {
         tell(1, setting, async |story: &ScriptedCluster| {
@@ -155,6 +160,7 @@ fn a_node_that_stays_away_is_waited_for_some_seconds_and_only_where_it_is_needed
 
 /// The payload connection is established shortly before or after the one for protocol steps.
 #[test]
+#[ignore = "slow"]
 fn the_first_put_after_a_start_is_taken() {
     for seed in 0..8 {
         tell(seed, two_nodes(true), async move |story: &ScriptedCluster| {

@@ -108,6 +108,7 @@ async fn begin_upload(story: &ScriptedCluster, key: &Bytes) -> (String, PartName
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_was_written_and_deleted_leaves_the_drives_as_they_were() {
     for nodes in [1, 4] {
         tell(1, Setting { nodes, ..Setting::default() }, async |story: &ScriptedCluster| {
@@ -172,6 +173,7 @@ fn what_was_written_and_deleted_leaves_the_drives_as_they_were() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn parts_stay_for_as_long_as_a_manifest_lists_them() {
     tell(2, hurried(), async |story: &ScriptedCluster| {
         story.pass(10 * SECOND).await;
@@ -204,6 +206,7 @@ impl Tamper for EndlessScan {
 }
 
 #[test]
+#[ignore = "slow"]
 fn deleted_parts_do_not_wait_for_the_scan_of_all_parts() {
     let setting = Setting { tamper: Some(Rc::new(EndlessScan)), ..Setting::default() };
     tell(2, setting, async |story: &ScriptedCluster| {
@@ -224,6 +227,7 @@ fn deleted_parts_do_not_wait_for_the_scan_of_all_parts() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_key_that_begins_anew_keeps_its_null_version() {
     // Once while the earlier version keys still exist, and once after they are purged.
     for rounds in [1, 3] {
@@ -245,6 +249,7 @@ fn a_key_that_begins_anew_keeps_its_null_version() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_drive_that_was_replaced_brings_nothing_back() {
     tell(4, hurried(), async |story: &ScriptedCluster| {
         for key in ["stays", "goes"] {
@@ -286,6 +291,7 @@ impl Source for Late<'_> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_put_may_take_longer_than_the_purge_of_its_key_or_its_bucket() {
     for bucket_goes in [false, true] {
         tell(5, hurried(), async move |story: &ScriptedCluster| {
@@ -329,6 +335,7 @@ impl Tamper for Cut {
 /// A completion is interrupted before or after its object is decided. The object is deleted, and
 /// much later the client or the sweep repeats the completion.
 #[test]
+#[ignore = "slow"]
 fn a_completion_that_is_repeated_makes_its_object_once() {
     for (was_made, is_swept) in [(false, false), (false, true), (true, false), (true, true)] {
         let at = if was_made { (Keyspace::Uploads, 3) } else { (Keyspace::Objects, 1) };
@@ -369,6 +376,7 @@ fn a_completion_that_is_repeated_makes_its_object_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn keys_that_have_moved_leave_nothing_on_either_set() {
     let growth = Growth { sets: 1, after: 5 * SECOND };
     tell(7, Setting { growth, ..hurried() }, async |story: &ScriptedCluster| {
@@ -395,6 +403,7 @@ fn keys_that_have_moved_leave_nothing_on_either_set() {
 /// Writers on all nodes, and readers that complete their undecided writes, while the map keeps
 /// changing.
 #[test]
+#[ignore = "slow"]
 fn no_request_fails_for_a_new_map() {
     for (seed, (nodes, drives)) in (0..).zip([(1, 4), (4, 4), (4, 8), (2, 6)]) {
         let setting =

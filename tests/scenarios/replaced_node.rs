@@ -160,6 +160,7 @@ impl Healed {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_object_is_decoded_once_and_all_nodes_and_cores_share_the_work() {
     for (seed, trouble) in [(1, Trouble::None), (2, Trouble::None), (3, Trouble::WrittenDegraded)] {
         let healed = replace_node(seed, trouble);
@@ -172,6 +173,7 @@ fn each_object_is_decoded_once_and_all_nodes_and_cores_share_the_work() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_dies_or_hangs_costs_only_the_decodes_in_flight() {
     for (seed, trouble) in [(1, Trouble::Dies), (2, Trouble::Hangs), (3, Trouble::Hangs)] {
         let healed = replace_node(seed, trouble);

@@ -94,6 +94,7 @@ async fn restart(story: &ScriptedCluster, node: usize) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_put_survives_a_pause_of_one_node_and_the_stop_of_another() {
     for frames in [false, true] {
         tell(1, four_nodes(frames), async |story: &ScriptedCluster| {
@@ -111,6 +112,7 @@ fn a_put_survives_a_pause_of_one_node_and_the_stop_of_another() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_put_survives_a_restart_and_the_stop_of_the_next_node_at_once() {
     for frames in [false, true] {
         tell(2, four_nodes(frames), async |story: &ScriptedCluster| {
@@ -127,6 +129,7 @@ fn a_put_survives_a_restart_and_the_stop_of_the_next_node_at_once() {
 
 /// Each restart costs a shard, so only one of the first four is left in the end.
 #[test]
+#[ignore = "slow"]
 fn a_put_survives_restarts_of_all_other_nodes() {
     for (frames, drives, at) in [(false, 4, [3, 5, 7]), (true, 4, [5, 5, 5]), (true, 8, [7, 7, 7])]
     {
@@ -144,6 +147,7 @@ fn a_put_survives_restarts_of_all_other_nodes() {
 
 /// Six data shards are left of eight, and an acknowledgement needs one more than the data shards.
 #[test]
+#[ignore = "slow"]
 fn a_put_survives_the_stop_of_a_node_that_has_as_many_drives_as_there_is_parity() {
     tell(4, Setting { drives: 8, ..four_nodes(true) }, async |story: &ScriptedCluster| {
         put(story, 9, async |mib| {
@@ -158,6 +162,7 @@ fn a_put_survives_the_stop_of_a_node_that_has_as_many_drives_as_there_is_parity(
 /// With 6+2 the restart of one node leaves no shard to spare, and the next node is stopped as soon
 /// as the first serves.
 #[test]
+#[ignore = "slow"]
 fn a_node_that_stops_in_order_waits_for_the_shards_that_are_being_written() {
     tell(6, Setting { drives: 8, ..four_nodes(true) }, async |story: &ScriptedCluster| {
         let (is_back, next_may_stop) = oneshot::channel();
@@ -228,6 +233,7 @@ fn while_two_drop_out(write: impl AsyncFnOnce(&ScriptedCluster, &Bytes) + Copy +
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_part_survives_two_drives_that_drop_out_in_turn() {
     while_two_drop_out(async |story: &ScriptedCluster, bytes: &Bytes| {
         let store = story.store();
@@ -246,6 +252,7 @@ fn a_part_survives_two_drives_that_drop_out_in_turn() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_body_of_unknown_length_survives_two_drives_that_drop_out_in_turn() {
     while_two_drop_out(async |story: &ScriptedCluster, bytes: &Bytes| {
         let (store, mut body) = (story.store(), Whole::new(bytes.clone()));
@@ -257,6 +264,7 @@ fn a_body_of_unknown_length_survives_two_drives_that_drop_out_in_turn() {
 
 /// The stopped node has two drives, which is more than the parity and not in every read quorum.
 #[test]
+#[ignore = "slow"]
 fn a_put_right_after_a_node_has_stopped_is_coded_for_the_remaining_drives() {
     for seed in 0..12 {
         let setting = Setting { nodes: 14, drives: 16, parity: 1, ..Setting::default() };

@@ -194,6 +194,7 @@ fn a_rebalance_goes_on_and_returns_to_the_key() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn data_moves_and_failures_are_counted_while_keys_cannot_be_taken_over() {
     const BYTES: usize = 20_000;
     for (is_decommission, damaged) in [(false, "logs/01"), (true, "logs/007"), (true, "logs/01")] {

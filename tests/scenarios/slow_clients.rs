@@ -68,6 +68,7 @@ async fn upload(cluster: &ScriptedCluster, size: u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn slow_uploads_and_fast_ones_succeed_together_while_a_node_restarts() {
     tell(1, Setting { nodes: 4, ..Setting::default() }, async |cluster| {
         let sizes = [120_000, 1_500_000, 1_500_001, 1_600_001, 2 << 20, 2_500_000, 4_300_000];
@@ -102,6 +103,7 @@ impl Tamper for NoLocalSpool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn uploads_that_are_spooled_on_other_nodes_survive_the_loss_of_one() {
     let tamper: Option<Rc<dyn Tamper>> = Some(Rc::new(NoLocalSpool));
     tell(
@@ -118,6 +120,7 @@ fn uploads_that_are_spooled_on_other_nodes_survive_the_loss_of_one() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_crowd_of_uploads_that_begin_with_a_burst_is_served() {
     tell(1, Setting { segments: 1000, ..Setting::default() }, async |cluster| {
         join_all((0..240).map(|number| upload(cluster, 300_000 + 2 * number))).await;
@@ -125,6 +128,7 @@ fn a_crowd_of_uploads_that_begin_with_a_burst_is_served() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_suspended_download_holds_no_memory_and_outlasts_an_overwrite() {
     for is_overwritten_first in [false, true] {
         tell(1, Setting::default(), async move |cluster| {

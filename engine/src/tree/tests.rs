@@ -220,6 +220,7 @@ fn shrunk<T: Clone>(mut story: Vec<T>, fails: impl Fn(&[T]) -> bool) -> Vec<T> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_tree_answers_as_an_ordered_map() {
     check_seeds("a_tree_answers_as_an_ordered_map", 150, |seed| {
         let mut prng = Prng::new(seed);
@@ -329,6 +330,7 @@ fn the_first_scan_leaps_over_what_was_deleted_also_after_a_restart() {
 
 /// Whole ranges come and go, and single rows within them, also between two goes of a scan.
 #[test]
+#[ignore = "slow"]
 fn no_leap_passes_a_row_that_has_a_value() {
     check_seeds("no_leap_passes_a_row_that_has_a_value", 4, |seed| {
         let (mut world, mut prng) = (World::new(), Prng::new(seed));

@@ -157,6 +157,7 @@ fn run(failing: Range<u64>) -> u64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn whichever_call_fails_nothing_is_lost() {
     let calls = run(0..0);
     assert!(calls > 300, "{calls} calls");

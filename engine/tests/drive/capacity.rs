@@ -125,6 +125,7 @@ async fn overwrite(
 }
 
 #[test]
+#[ignore = "slow"]
 fn overwrites_at_nine_tenths_of_the_capacity_succeed_across_kills() {
     check_seeds("overwrites_at_nine_tenths_of_the_capacity_succeed_across_kills", 3, |seed| {
         let (disk, kib) = (disk(seed), [&SMALL, &LARGE, &MIXED][seed as usize % 3]);
@@ -142,6 +143,7 @@ fn overwrites_at_nine_tenths_of_the_capacity_succeed_across_kills() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_full_drive_takes_again_what_was_deleted_however_it_is_scattered() {
     for (before, after) in [(&SMALL, &SMALL), (&SMALL, &LARGE), (&LARGE, &SMALL)] {
         let disk = disk(1);

@@ -254,12 +254,14 @@ fn check_cut(
 }
 
 #[test]
+#[ignore = "slow"]
 fn power_cuts_lose_nothing_of_small_objects() {
     let mix = Mix { copies: 16, smalls: 6, runs: 0, ..EVERYTHING };
     cut_everywhere("power_cuts_lose_nothing_of_small_objects", mix);
 }
 
 #[test]
+#[ignore = "slow"]
 fn power_cuts_lose_nothing_of_long_shards() {
     let mix = Mix { copies: 1, smalls: 1, runs: 9, ..EVERYTHING };
     cut_everywhere("power_cuts_lose_nothing_of_long_shards", mix);
@@ -272,11 +274,13 @@ fn power_cuts_lose_nothing_of_the_index() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn power_cuts_lose_nothing_of_anything() {
     cut_everywhere("power_cuts_lose_nothing_of_anything", EVERYTHING);
 }
 
 #[test]
+#[ignore = "slow"]
 fn power_cuts_lose_nothing_of_anything_on_a_single_drive() {
     cut_everywhere("power_cuts_lose_nothing_of_anything_on_a_single_drive", REDUNDANT);
 }

@@ -191,6 +191,7 @@ fn no_power_cut_leaves_a_secret_readable_that_has_gone() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_change_may_come_at_any_moment_of_an_exchange() {
     const STEP: Duration = Duration::from_micros(50);
     for settles in [false, true] {

@@ -51,6 +51,7 @@ async fn empty(drive: &Rc<SimDrive>, objects: &[(String, u128)], side_by_side: u
 }
 
 #[test]
+#[ignore = "slow"]
 fn all_keys_of_a_full_drive_are_deleted_in_any_order() {
     check_seeds("all_keys_of_a_full_drive_are_deleted_in_any_order", 10, |seed| {
         let mut prng = Prng::new(seed);
@@ -140,6 +141,7 @@ async fn fill_by_repair(drive: &Rc<SimDrive>, first: u128) -> u128 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn deletions_and_the_system_go_on_while_a_full_drive_merges_all_of_its_index() {
     with_segments(120, 128, async |drive, runtime| {
         let objects = fill(drive, &mut Prng::new(1), &[800]).await;

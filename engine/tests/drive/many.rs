@@ -258,6 +258,7 @@ fn a_drive_stays_in_format_1_until_its_map_has_a_generation_and_takes_less_room_
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_drive_that_is_full_of_keys_takes_their_deletion_and_is_empty_afterwards() {
     let disk = formatted_disk(1);
     let fill_and_empty = async |drive: &Rc<SimDrive>, runtime: &SimRuntime| {

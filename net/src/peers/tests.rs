@@ -344,6 +344,7 @@ impl World {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_ask_ends_and_a_sound_network_loses_nothing() {
     check_seeds("-p basalt-net every_ask_ends", 300, |seed| {
         let simulation = Simulation::new(seed);

@@ -79,6 +79,7 @@ fn every_command_has_its_exit_code_and_prints_json() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_results_are_those_of_the_real_mc() {
     let installed = fs::read_dir(format!("{REPOSITORY}/target/clients")).into_iter().flatten();
     let Some(mc) = installed.map(|it| it.unwrap().path().join("mc")).find(|it| it.is_file()) else {

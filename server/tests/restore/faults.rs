@@ -57,6 +57,7 @@ fn a_backup_that_is_not_whole_fails_to_verify_and_replaces_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_that_fits_only_in_place_is_verified_first_and_never_taken_from_a_pipe() {
     let mut cluster = backed_up("d");
     cluster.stop(0);
@@ -104,6 +105,7 @@ fn a_backup_that_fits_only_in_place_is_verified_first_and_never_taken_from_a_pip
 
 /// strace kills the command at each call that changes a directory.
 #[test]
+#[ignore = "slow"]
 fn a_killed_restore_leaves_the_old_drives_or_none_that_start_and_is_repeated() {
     let mut cluster = backed_up(FOUR);
     cluster.stop(0);

@@ -20,6 +20,7 @@ fn refuse_start(cluster: &mut Cluster, drives: &str, cause: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_server_starts_on_a_restore_that_stopped_between_drives_or_mixes_backups() {
     let mut cluster = backed_up(FOUR);
     succeed(&cluster, "basalt backup $URL --to tuesday; mkdir r{1..4}");
@@ -39,6 +40,7 @@ fn no_server_starts_on_a_restore_that_stopped_between_drives_or_mixes_backups() 
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_drive_beyond_those_of_the_backup_is_named_with_the_command_line_to_use() {
     let mut cluster = backed_up(FOUR);
     cluster.stop(0);
@@ -52,6 +54,7 @@ fn a_drive_beyond_those_of_the_backup_is_named_with_the_command_line_to_use() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_server_starts_on_a_partial_copy_of_a_backup() {
     for (drives, numbers, last) in [("d1", "1", "d1"), (FOUR, "1 2 3 4", "d4")] {
         let mut cluster = backed_up(drives);
@@ -78,6 +81,7 @@ fn no_server_starts_on_a_partial_copy_of_a_backup() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_lone_drive_that_was_copied_in_part_without_a_marker_is_never_healthy() {
     let mut cluster = backed_up("d");
     cluster.stop(0);

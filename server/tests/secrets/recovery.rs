@@ -58,6 +58,7 @@ fn await_locked_count(cluster: &Cluster, count: Option<&str>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_kind_of_secret_is_set_again_after_the_root_password_is_lost() {
     let Some(mut shell) = shell() else { return };
     let (mut cluster, remote) = (start(&[]), start(&[]));
@@ -122,6 +123,7 @@ fn every_kind_of_secret_is_set_again_after_the_root_password_is_lost() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_site_gets_its_users_back_from_its_peer() {
     let Some(mut shell) = shell() else { return };
     let (mut berlin, paris) = (start(&[]), start(&[]));
@@ -148,6 +150,7 @@ fn a_site_gets_its_users_back_from_its_peer() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn root_changes_its_password_and_is_enabled_again() {
     let Some(shell) = shell() else { return };
     let mut cluster = start(&[]);
@@ -164,6 +167,7 @@ fn root_changes_its_password_and_is_enabled_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_lost_master_key_is_replaced_and_found() {
     let Some(mut shell) = shell() else { return };
     shell.set(&[("FOUND_KEY", FORMER_KEY), ("NEW_KEY", KEY)]);

@@ -35,6 +35,7 @@ fn assert_readable(cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn empty_drives_are_named_and_a_second_takeover_includes_the_originals() {
     let cluster = &mut cluster_with_a_stale_drive();
     steps::check(cluster, 1, "EMPTY drives: ");
@@ -64,6 +65,7 @@ fn empty_drives_are_named_and_a_second_takeover_includes_the_originals() {
 
 /// Follows "If a missing drive returns" in the migration guide.
 #[test]
+#[ignore = "slow"]
 fn a_kept_key_is_recovered_from_the_original_drives_after_conversion_has_started() {
     let cluster = &mut cluster_with_a_stale_drive();
     cluster.serve(CONFIRM);

@@ -95,6 +95,7 @@ pub(crate) fn swap(cluster: &Cluster, one: &str, other: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn pools_with_a_blank_drive_and_drives_in_another_order() {
     let cluster = &mut cluster_of(&generate(testing::layout(&[(2, 4), (1, 4)])));
     cluster.set("MINIO_ERASURE_SET_DRIVE_COUNT", "4");
@@ -110,6 +111,7 @@ fn pools_with_a_blank_drive_and_drives_in_another_order() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_revert_lists_the_changes_and_a_later_takeover_starts_fresh() {
     let mut generator = generate(testing::layout(&[(1, 4)]));
     generator.bucket("emptied");
@@ -188,6 +190,7 @@ fn a_revert_lists_the_changes_and_a_later_takeover_starts_fresh() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_unmounted_drive_delays_conversion_until_it_is_replaced() {
     let cluster = &mut cluster_of(&generate(testing::layout(&[(1, 4)])));
     cluster.serve(CONFIRM);
@@ -240,6 +243,7 @@ fn the_master_key_is_required_until_conversion_has_finished() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_new_node_reads_minios_files_and_later_replaces_the_pool() {
     let cluster = &mut cluster_of(&generate(testing::layout(&[(1, 4)])));
     cluster.serve(CONFIRM);
@@ -344,6 +348,7 @@ fn filler(index: u32, bytes: usize) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_drive_that_is_90_percent_full_is_converted() {
     let (cluster, bytes) = (&mut Cluster::new(), 252 << 10);
     let Some(_mount) = full_drive(cluster, 3660, bytes) else { return };

@@ -70,26 +70,31 @@ fn run_all_steps(name: &str, arrange: fn(Cluster) -> Cluster) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn four_drives_on_four_nodes() {
     run_all_steps("four", Cluster::on_four_nodes);
 }
 
 #[test]
+#[ignore = "slow"]
 fn drives_of_four_releases() {
     run_all_steps("aged", |cluster| cluster);
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_single_drive() {
     run_all_steps("single", |cluster| cluster);
 }
 
 #[test]
+#[ignore = "slow"]
 fn plain_files_of_2020() {
     run_all_steps("fs-2020", |cluster| cluster);
 }
 
 #[test]
+#[ignore = "slow"]
 fn plain_files_of_2021() {
     run_all_steps("fs-2021", |cluster| cluster);
 }

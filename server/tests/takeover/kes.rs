@@ -104,11 +104,13 @@ fn write_with_minio(cluster: &Cluster, kafka: Option<&Broker>) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_minio_with_kes_is_taken_over_and_converted_with_the_same_environment() {
     take_over(None);
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_minio_with_kafka_kes_and_compression_is_taken_over_and_converted() {
     match Broker::start(Kind::Kafka) {
         Ok(kafka) => take_over(Some(&kafka)),

@@ -75,6 +75,7 @@ fn assert_answers(cluster: &Cluster, bucket: &str, is_complete: bool) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_drive_that_release_0_2_0_half_converted_is_read_and_finished() {
     let image =
         Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/takeover/converted-by-0.2.0.tar.gz");

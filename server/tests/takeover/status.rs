@@ -74,6 +74,7 @@ fn reported_space(cluster: &Cluster) -> Vec<(&'static str, f64, f64)> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn minios_files_count_as_used_space_until_they_are_converted() {
     const MIB: f64 = 1_048_576.0;
     let cluster = &mut Cluster::new();
@@ -98,6 +99,7 @@ fn minios_files_count_as_used_space_until_they_are_converted() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_replaced_drive_leaves_the_set_degraded_until_it_returns_or_the_keys_are_converted() {
     let cluster = &mut cluster_of(&generate(testing::layout(&[(1, 4)])));
     cluster.serve(CONFIRM);
@@ -129,6 +131,7 @@ fn a_replaced_drive_leaves_the_set_degraded_until_it_returns_or_the_keys_are_con
 }
 
 #[test]
+#[ignore = "slow"]
 fn keys_that_minio_had_not_healed_leave_the_set_degraded_until_they_are_converted() {
     let cluster = &mut cluster_of(&generate(testing::layout(&[(1, 4)])));
     fs::remove_dir_all(cluster.path("data/d1/photos/folder0/0")).unwrap();
@@ -142,6 +145,7 @@ fn keys_that_minio_had_not_healed_leave_the_set_degraded_until_they_are_converte
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_must_stay_if_unconverted_objects_need_its_drives() {
     let mut cluster = cluster_of(&generate(testing::layout(&[(1, 4)]))).on_four_nodes();
     let cluster = &mut cluster;

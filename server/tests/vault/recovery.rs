@@ -56,6 +56,7 @@ fn restore_backup(setup: &mut Setup, shell: &Shell) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_from_before_a_rotation_serves_until_its_versions_are_retired() {
     let Some((mut setup, shell)) = begin() else { return };
     shell.run(&mut setup.cluster, "cp -a vault backup");
@@ -80,6 +81,7 @@ fn a_backup_from_before_a_rotation_serves_until_its_versions_are_retired() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_changed_default_key_takes_over_the_sse_s3_objects() {
     let Some((mut setup, shell)) = begin() else { return };
     shell.restart_with(&mut setup.cluster, &mut Procedure::of(PAGE, "Changing the default key"));
@@ -95,6 +97,7 @@ fn a_changed_default_key_takes_over_the_sse_s3_objects() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn lost_keys_are_replaced_and_one_is_restored() {
     let Some((mut setup, mut shell)) = begin() else { return };
     let script = "for key in tenant-a default; do

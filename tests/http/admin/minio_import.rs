@@ -351,6 +351,7 @@ fn settings_are_imported_or_named() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_import_that_is_killed_is_completed_and_then_never_repeated() {
     let minio = configured();
     for round in 0.. {
@@ -381,6 +382,7 @@ fn an_import_that_is_killed_is_completed_and_then_never_repeated() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn many_users_and_buckets_share_the_waits_for_caches() {
     let (world, mut minio) = (World::new(1), Minio::new());
     for index in 0..1100 {

@@ -84,6 +84,7 @@ fn ask_drive(world: &World, drive: u8, request: Request) -> Reply {
 }
 
 #[test]
+#[ignore = "slow"]
 fn full_drives_refuse_objects_and_take_every_deletion() {
     let world = world(64);
     for bucket in ["/kept", "/empty"] {
@@ -162,11 +163,13 @@ fn an_object_is_repaired_on_full_drives() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn parts_are_repaired_on_full_drives() {
     is_repaired_on_full_drives(|world| drop(put_in_parts(world, "key", 20, &vec![7; 100_000])));
 }
 
 #[test]
+#[ignore = "slow"]
 fn ten_thousand_parts_go_within_minutes_of_their_object() {
     let world = world(1024);
     put_in_parts(&world, "stays", 20, b"part");
@@ -199,6 +202,7 @@ fn parts_go_with_their_version_and_no_sooner() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_relocation_sweep_resumes_after_a_restart() {
     let world = world(1024);
     put_in_parts(&world, "key", 3_000, b"part");

@@ -118,6 +118,7 @@ fn a_commit_that_frees_space_is_accepted_at_the_quota() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_commit_that_frees_space_is_accepted_at_the_size_limit() {
     let world = lake();
     register_history(&world, 5, 32 << 20);

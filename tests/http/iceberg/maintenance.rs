@@ -262,11 +262,13 @@ fn a_snapshot_cannot_follow_one_that_has_expired_meanwhile() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn with_a_days_retention_day_30_costs_what_day_2_does() {
     assert_steady_from_day(2, json!({"basalt.maintenance.grace-period-ms": "0"}));
 }
 
 #[test]
+#[ignore = "slow"]
 fn with_the_default_grace_period_day_30_costs_what_day_6_does() {
     assert_steady_from_day(6, json!({}));
 }

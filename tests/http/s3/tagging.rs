@@ -226,6 +226,7 @@ fn a_drive_that_missed_something_is_caught_up_and_frees_nothing_that_is_needed()
 
 /// The bytes of a small object travel with its record, and go with it: whoever had read that looks again.
 #[test]
+#[ignore = "slow"]
 fn tags_that_change_all_the_time_hold_nobody_up() {
     for seed in 0..20 {
         let world = World::new(seed);

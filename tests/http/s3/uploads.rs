@@ -281,6 +281,7 @@ fn parts_that_a_manifest_lists_go_with_their_object_and_not_before() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn who_reads_an_object_gets_all_of_its_parts_though_it_is_gone() {
     let data = bytes(PART_BYTES);
     for (count, end) in [(3, "DELETE"), (3, "PUT"), (17, "DELETE"), (17, "PUT")] {
@@ -458,6 +459,7 @@ fn a_completion_that_was_cut_off_keeps_what_versions_were_enabled_for() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn parts_that_an_abort_left_behind_are_removed() {
     let world = world();
     let mut left = 0;

@@ -193,6 +193,7 @@ fn check(routes: &[Route], names: &Names) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn s3_routes() {
     let routes = routes::of_s3();
     assert!(routes.len() > 90, "only {} routes were found", routes.len());
@@ -200,6 +201,7 @@ fn s3_routes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn admin_routes() {
     let routes = routes::of_admin();
     assert!(routes.len() > 100, "only {} routes were found", routes.len());
@@ -210,6 +212,7 @@ fn admin_routes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn sts_and_monitoring_routes() {
     let routes = routes::of_sts_and_monitoring();
     assert!(routes.len() > 10, "only {} routes were found", routes.len());

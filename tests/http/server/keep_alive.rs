@@ -123,6 +123,7 @@ fn part_copies_and_completions_are_kept_alive() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn long_deletes_and_imports_send_white_space_until_they_end() {
     let keys = format!("<Delete>{}</Delete>", "<Object><Key>source</Key></Object>".repeat(100));
     let md5 = content_md5(keys.as_bytes());
@@ -175,6 +176,7 @@ fn a_conditional_completion_is_kept_alive_only_after_its_commit() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn plain_listings_are_kept_alive_and_encrypted_ones_are_not() {
     for (call, is_plain) in
         [("groups", true), ("list-canned-policies", true), ("list-users", false)]

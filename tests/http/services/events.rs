@@ -475,6 +475,7 @@ fn a_node_that_has_not_read_its_settings_stores_events() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn kills_and_drive_faults_under_load_lose_and_invent_no_event() {
     let acknowledged: usize = (0..SEEDS).map(run_with_faults).sum();
     assert!(acknowledged as u64 > 50 * SEEDS, "only {acknowledged} writes were acknowledged");

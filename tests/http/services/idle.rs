@@ -146,11 +146,13 @@ fn check_bounds(sets: u64, many_buckets: u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn idle_workers_cost_the_same_with_many_buckets() {
     check_bounds(1, scaled(10_000));
 }
 
 #[test]
+#[ignore = "slow"]
 fn idle_workers_cost_the_same_per_set_with_many_sets() {
     check_bounds(scaled(48), 50);
 }

@@ -46,6 +46,7 @@ fn deployments_converge() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_seed_replays_one_run() {
     check_seeds(
         "-p basalt-http-tests --test services one_seed_replays_one_run",

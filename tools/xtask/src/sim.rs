@@ -85,7 +85,7 @@ fn run_kind(
     time: Option<Duration>,
 ) -> Result<String> {
     let mut test = Command::new(program);
-    test.args([kind.test, "--exact", "--nocapture"]).env_remove("BASALT_SEED");
+    test.args([kind.test, "--exact", "--include-ignored", "--nocapture"]).env_remove("BASALT_SEED");
     test.envs([workspace::KEEP_FREED_MEMORY]);
     test.env("BASALT_GO_ON", "1").env("BASALT_FIRST", first.to_string());
     test.env("BASALT_SEEDS", seeds.unwrap_or(u32::MAX).to_string());

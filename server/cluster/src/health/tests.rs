@@ -203,6 +203,7 @@ fn an_unrecoverable_object_does_not_block_maintenance() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_stays_when_the_check_cannot_tell() {
     simulate(async |store| {
         assert_eq!(

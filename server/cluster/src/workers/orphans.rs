@@ -250,6 +250,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn orphans_are_gone_through_window_by_window() {
         const WINDOW: usize = WINDOW_PAGES * PAGE_PAYLOADS as usize;
         const ORPHANS: usize = WINDOW + 1000;

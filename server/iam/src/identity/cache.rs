@@ -401,6 +401,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn a_policy_counts_for_each_subject_that_has_its_own_copy() {
         let document = format!(
             r#"{{"Statement":{{"Effect":"Allow","Action":"s3:GetObject","Resource":"arn:aws:s3:::b/{}"}}}}"#,

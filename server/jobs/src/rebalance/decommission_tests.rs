@@ -165,6 +165,7 @@ pub(super) fn keys_on(store: &Store, set: u16) -> impl Iterator<Item = Bytes> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn versions_uploads_and_tasks_outlive_two_pools() {
     for order in [[0, 1], [2, 1], [1, 0]] {
         run(1, 3, LENGTH, async move |operator, client| {
@@ -258,6 +259,7 @@ fn versions_uploads_and_tasks_outlive_two_pools() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_request_fails_and_no_write_is_repeated() {
     for seed in 0..4 {
         run(seed, 2, LENGTH, async move |operator, client| {

@@ -97,6 +97,7 @@ fn a_full_pool_takes_every_kind_of_write_and_gets_the_data_when_it_has_room() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_full_set_takes_a_limited_number_of_records_and_still_deletes() {
     run(3, 2, LENGTH, async |_, client| {
         let filling = fill(&client).await;
@@ -117,6 +118,7 @@ fn a_full_set_takes_a_limited_number_of_records_and_still_deletes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_decommission_waits_for_the_data_that_its_pool_took() {
     run(2, 2, LENGTH, async |operator, client| {
         let filling = fill(&client).await;

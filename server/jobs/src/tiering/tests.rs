@@ -352,6 +352,7 @@ fn no_parcel_goes_while_its_key_cannot_be_read() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn whatever_races_with_a_transition_every_version_is_whole_and_no_parcel_is_left() {
     let mut outcomes = BTreeMap::new();
     for seed in 0..180 {

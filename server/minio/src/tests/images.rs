@@ -36,6 +36,7 @@ fn single() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn aged() {
     check("aged");
 }

@@ -37,6 +37,7 @@ fn what_remains_on_four_drives_comes_back() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_remains_on_four_sets_comes_back() {
     check("what_remains_on_four_sets_comes_back", Shape { sets: 4, width: 4 }, 2);
 }

@@ -103,6 +103,7 @@ fn records_of_the_first_set_are_migrated_and_survive_any_one_set() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn concurrent_increments_apply_once_each_also_during_a_migration() {
     for seed in 0..12 {
         let test = TestStore::with_sets(seed, 2 + seed as u8 % 4);

@@ -1,7 +1,7 @@
 //! Runs sessions against rustls's own record layer, in memory.
 
 mod arbitrary_peer;
-mod slow;
+mod other_libraries;
 
 use std::collections::VecDeque;
 use std::io::{Read as _, Write as _};

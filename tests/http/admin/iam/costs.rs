@@ -47,6 +47,7 @@ fn add_one_of_each(world: &World, number: usize) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_listing_makes_requests_for_each_entry() {
     const MORE: usize = 16;
     let world = world();
@@ -66,6 +67,7 @@ fn no_listing_makes_requests_for_each_entry() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn many_users_join_one_group_at_once() {
     const USERS: usize = 40;
     let world = world();

@@ -169,6 +169,7 @@ fn send_replica(
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_replica_changes_a_version_only_where_the_plain_request_does() {
     let (world, mut prng, mut allowed) = (locked(), Prng::new(1), [[0; 2]; CHANGES.len()]);
     let attributes = |version: &str| {

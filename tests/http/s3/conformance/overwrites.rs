@@ -6,6 +6,7 @@ use basalt_fixture::world::world;
 use basalt_s3::testing::bytes;
 
 #[test]
+#[ignore = "slow"]
 fn who_reads_while_an_object_is_overwritten_gets_one_of_both() {
     const BYTES: usize = 100_000;
     let world = world();
@@ -32,6 +33,7 @@ fn who_reads_while_an_object_is_overwritten_gets_one_of_both() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_copy_of_an_object_that_is_overwritten_is_one_of_both() {
     const BYTES: usize = 100_000;
     let world = world();

@@ -37,6 +37,7 @@ fn list(world: &World, query: &str, element: &str, expected: &[String]) -> Cost 
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_page_on_48_sets_takes_three_round_trips_and_little_more_than_its_keys() {
     let (world, keys) = (server(48), keys(3000));
     write(&world, &keys);
@@ -50,6 +51,7 @@ fn a_page_on_48_sets_takes_three_round_trips_and_little_more_than_its_keys() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_page_takes_three_round_trips_if_one_set_has_all_keys_or_all_sets_have_all_prefixes() {
     let world = server(8);
     let set_of = |key: &String| world.store.registers().place("bucket", key.as_bytes()).set;
@@ -66,6 +68,7 @@ fn a_page_takes_three_round_trips_if_one_set_has_all_keys_or_all_sets_have_all_p
 }
 
 #[test]
+#[ignore = "slow"]
 fn versions_and_uploads_of_all_sets_are_listed_concurrently() {
     let (world, keys) = (server(12), keys(600));
     enable_versioning(&world);
@@ -80,6 +83,7 @@ fn versions_and_uploads_of_all_sets_are_listed_concurrently() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn keys_whose_newest_version_was_deleted_are_not_read_one_by_one() {
     let (world, keys) = (server(1), keys(200));
     enable_versioning(&world);
@@ -99,6 +103,7 @@ fn keys_whose_newest_version_was_deleted_are_not_read_one_by_one() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_other_drives_outvote_one_that_has_missed_writes_and_deletes() {
     let (world, keys) = (server(1), keys(300));
     write(&world, &keys[..200]);
@@ -119,6 +124,7 @@ fn the_other_drives_outvote_one_that_has_missed_writes_and_deletes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_prefix_is_listed_once_if_a_page_ends_among_its_delete_markers() {
     let world = server(1);
     enable_versioning(&world);
@@ -138,6 +144,7 @@ fn a_prefix_is_listed_once_if_a_page_ends_among_its_delete_markers() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_policy_about_tags_is_decided_from_the_listed_tags() {
     let world = server(1);
     let policy = br#"{"Version": "2012-10-17", "Statement": [
@@ -157,6 +164,7 @@ fn a_policy_about_tags_is_decided_from_the_listed_tags() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_user_lists_buckets_without_a_read_for_each_policy() {
     let world = server(6);
     let names = |prefix: &'static str| (0..30).map(move |number| format!("{prefix}-{number:02}"));

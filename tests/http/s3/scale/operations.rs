@@ -82,6 +82,7 @@ fn costs(sets: u8, buckets: usize) -> Vec<(&'static str, Reach, Cost)> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_listings_and_bucket_changes_cost_more_on_more_sets_and_none_takes_more_round_trips() {
     let [one, some, many] = [1, SOME_SETS, 48].map(|sets| costs(sets, FEW_BUCKETS));
     let mut exceeded = Vec::new();
@@ -101,6 +102,7 @@ fn only_listings_and_bucket_changes_cost_more_on_more_sets_and_none_takes_more_r
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_the_list_of_buckets_costs_more_with_more_buckets() {
     let buckets = if std::env::var_os("BASALT_SHORT").is_some() { 1_100 } else { 10_000 };
     let mut exceeded = Vec::new();

@@ -239,6 +239,7 @@ fn a_put_that_is_cut_off_leaves_all_versions_or_adds_one() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_removal_that_is_cut_off_is_done_or_not() {
     let newest = |ids: &[String]| format!("/bucket/key?versionId={}", ids[2]);
     is_all_or_nothing("DELETE", newest, |_| vec![1, 0], 204);

@@ -212,6 +212,7 @@ fn a_delete_waits_for_protection_that_a_client_has_set_at_the_target() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_first_unfaithful_replica_is_removed_and_stops_the_target() {
     for (header, word) in [
         (VERSION_ID, "version ID"),

@@ -211,6 +211,7 @@ fn the_latest_is_current_after_a_client_has_removed_one() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_sender_that_finds_a_late_replica_there_leaves_the_latest_current() {
     let mut were_halfway = 0;
     for (step, is_marker) in (0..40).flat_map(|step| [(step, false), (step, true)]) {

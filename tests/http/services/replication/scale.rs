@@ -72,6 +72,7 @@ fn start_set(world: &World, set: u16) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_thousand_small_objects_a_second_cross_a_slow_link() {
     let sites = Sites::new(2);
     let here = &sites.worlds[0];
@@ -86,6 +87,7 @@ fn two_thousand_small_objects_a_second_cross_a_slow_link() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn ten_versions_of_one_key_a_second_cross_a_slow_link() {
     let sites = Sites::new(2);
     let here = &sites.worlds[0];
@@ -98,6 +100,7 @@ fn ten_versions_of_one_key_a_second_cross_a_slow_link() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_target_that_does_not_merge_gets_one_version_at_a_time_after_a_head() {
     let sites = Sites::new(2);
     let (here, others) = (&sites.worlds[0], Rc::downgrade(&sites));
@@ -119,6 +122,7 @@ fn a_target_that_does_not_merge_gets_one_version_at_a_time_after_a_head() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_slow_target_delays_no_other_target_and_holds_no_memory_of_clients() {
     let sites = Sites::new(3);
     let here = &sites.worlds[0];
@@ -135,6 +139,7 @@ fn a_slow_target_delays_no_other_target_and_holds_no_memory_of_clients() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn parts_are_sent_concurrently() {
     let sites = Sites::new(2);
     let here = &sites.worlds[0];
@@ -165,6 +170,7 @@ fn interrupted_upload() -> (Rc<Sites>, String) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn another_node_resumes_an_interrupted_upload_with_the_current_tags() {
     let (sites, _) = interrupted_upload();
     let (here, there) = (&sites.worlds[0], &sites.worlds[1]);
@@ -178,6 +184,7 @@ fn another_node_resumes_an_interrupted_upload_with_the_current_tags() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_upload_that_the_target_has_dropped_starts_again() {
     let (sites, _) = interrupted_upload();
     let (here, there) = (&sites.worlds[0], &sites.worlds[1]);
@@ -189,6 +196,7 @@ fn an_upload_that_the_target_has_dropped_starts_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_checkpoint_of_a_deleted_version_is_removed() {
     let (sites, id) = interrupted_upload();
     let here = &sites.worlds[0];
@@ -207,6 +215,7 @@ fn the_checkpoint_of_a_deleted_version_is_removed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_delete_waits_for_its_version_in_flight() {
     let sites = Sites::new(2);
     let here = &sites.worlds[0];
@@ -221,6 +230,7 @@ fn a_delete_waits_for_its_version_in_flight() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_worker_sends_only_its_set_and_all_share_the_bandwidth() {
     let sites = Sites::new(1);
     let here = grown(&sites);
@@ -245,6 +255,7 @@ fn each_worker_sends_only_its_set_and_all_share_the_bandwidth() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn keys_that_move_in_flight_arrive_and_their_deletes_do_not_overtake_them() {
     let sites = Sites::new(1);
     let here = grown(&sites);
@@ -273,6 +284,7 @@ fn keys_that_move_in_flight_arrive_and_their_deletes_do_not_overtake_them() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn tags_arrive_although_another_upload_of_the_version_completes_first() {
     let sites = Sites::new(2);
     let (here, there) = (&sites.worlds[0], &sites.worlds[1]);

@@ -132,6 +132,7 @@ fn versions_wait_for_a_target_that_is_down_and_arrive_in_order() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backlog_of_several_pages_arrives_whole() {
     let sites = Sites::new(2);
     let here = &sites.worlds[0];
@@ -336,6 +337,7 @@ fn a_restored_version_stays_though_its_removal_is_pending_for_a_third_site() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rules_that_count_send_what_exists_wherever_their_request_was_cut_off() {
     let mut outcomes = Vec::new();
     while outcomes.last().is_none_or(|(status, _)| *status != 200) {

@@ -227,6 +227,7 @@ pub(super) fn sign_again(world: &World, site: usize, mut head: TestRequest) -> T
 macro_rules! canaries {
     ($($test:ident: $canary:ident => $check:ident,)*) => {$(
         #[test]
+        #[ignore = "slow"]
         fn $test() {
             Canary::$canary.is_detected_by(Check::$check);
         }

@@ -33,6 +33,7 @@ fn with_ann(count: usize) -> Sites {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_later_change_elsewhere_brings_back_no_user_and_no_right() {
     let sites = with_ann(3);
     let (bob, cat) = (("bob", "secret-of-bob"), ("cat", "secret-of-cat"));

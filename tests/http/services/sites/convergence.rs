@@ -108,6 +108,7 @@ impl Sites {
 }
 
 #[test]
+#[ignore = "slow"]
 fn writes_of_the_same_millisecond_have_one_order_in_pages_of_any_size() {
     let (sites, _) = Sites::with_one_version();
     sites.apart(|| {
@@ -136,6 +137,7 @@ fn writes_of_the_same_millisecond_have_one_order_in_pages_of_any_size() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn existing_versions_keep_their_order_whatever_their_times() {
     let sites = Sites::with_locked_bucket(2);
     for ahead_ms in [0, 9000, -9000, 5000] {
@@ -151,6 +153,7 @@ fn existing_versions_keep_their_order_whatever_their_times() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_attribute_keeps_its_latest_change() {
     let (sites, _) = Sites::with_one_version();
     sites.apart(|| {
@@ -168,6 +171,7 @@ fn each_attribute_keeps_its_latest_change() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_a_governance_bypass_weakens_a_retention() {
     let (sites, _) = Sites::with_one_version();
     let year = || {
@@ -189,6 +193,7 @@ fn only_a_governance_bypass_weakens_a_retention() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_delete_carries_the_release_and_the_bypass_that_allowed_it() {
     let (sites, version) = Sites::with_one_version();
     sites.set_hold(1, "ON");
@@ -201,6 +206,7 @@ fn a_delete_carries_the_release_and_the_bypass_that_allowed_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_version_that_is_protected_during_its_delete_returns() {
     for (deleting, holding) in [(1, 0), (0, 1)] {
         let (sites, version) = Sites::with_one_version();
@@ -214,6 +220,7 @@ fn a_version_that_is_protected_during_its_delete_returns() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_delete_reaches_a_copy_whose_sender_has_expired_the_version() {
     let sites = Sites::with_locked_bucket(3);
     sites.join_all();
@@ -240,6 +247,7 @@ fn a_delete_reaches_a_copy_whose_sender_has_expired_the_version() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_expiry_neither_travels_nor_outranks_a_write() {
     let sites = Sites::with_locked_bucket(2);
     sites.write_version(0, "first");
@@ -259,6 +267,7 @@ fn an_expiry_neither_travels_nor_outranks_a_write() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_change_that_reached_one_site_before_a_refused_delete_reaches_all() {
     let sites = Sites::with_locked_bucket(3);
     let version = sites.write_version(0, "data");

@@ -153,6 +153,7 @@ fn run(seed: u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn sites_end_with_what_was_written_and_not_removed() {
     check_seeds("sites_end_with_what_was_written", scaled(SEEDS), run);
 }

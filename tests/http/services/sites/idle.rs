@@ -5,6 +5,7 @@ use basalt_engine::sim::scaled;
 use super::Sites;
 
 #[test]
+#[ignore = "slow"]
 fn idle_sites_cost_the_same_with_many_buckets() {
     let sites = Sites::joined(2);
     let requests_with = |buckets: std::ops::Range<u64>| {

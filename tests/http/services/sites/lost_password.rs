@@ -55,6 +55,7 @@ fn expect_replication(sites: &Sites) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_site_is_rebuilt_from_its_peers_and_undoes_none_of_their_changes() {
     let mut sites = filled(3);
     sites.restart(0, 8);
@@ -71,6 +72,7 @@ fn a_site_is_rebuilt_from_its_peers_and_undoes_none_of_their_changes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn sites_that_lose_their_passwords_together_need_each_secret_once() {
     let mut sites = filled(2);
     (0..2).for_each(|site| sites.restart(site, 8));
@@ -89,6 +91,7 @@ fn sites_that_lose_their_passwords_together_need_each_secret_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_mistyped_password_changes_nothing_on_any_site() {
     let mut sites = filled(2);
     sites.restart(0, 8);

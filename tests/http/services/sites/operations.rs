@@ -31,6 +31,7 @@ fn info(sites: &Sites, at: usize, of: usize, member: &str) -> Value {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_site_learns_a_new_endpoint_and_sends_its_backlog_there() {
     for asked in [0, 1] {
         let sites = with_bucket(3);

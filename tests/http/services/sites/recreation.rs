@@ -63,6 +63,7 @@ fn assert_new(sites: &Sites, keys: &[&str], has_lock: bool) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn versions_of_the_new_bucket_never_enter_the_old_one() {
     let sites = configured(0, true);
     sites.is_stopped[1].set(true);
@@ -81,6 +82,7 @@ fn versions_of_the_new_bucket_never_enter_the_old_one() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn versions_from_a_partition_keep_their_protection_and_the_bucket_loses_its_settings() {
     for has_lock in [false, true] {
         let sites = configured(0, has_lock);
@@ -100,6 +102,7 @@ fn versions_from_a_partition_keep_their_protection_and_the_bucket_loses_its_sett
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_new_bucket_outranks_one_that_another_site_has_kept() {
     check_seeds("a_new_bucket_outranks", 6, |seed| {
         let sites = configured(seed, false);
@@ -118,6 +121,7 @@ fn a_new_bucket_outranks_one_that_another_site_has_kept() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_lock_of_the_old_bucket_does_not_replace_the_default_retention_of_the_new_one() {
     let sites = configured(0, true);
     sites.cut_off.replace([1].into());

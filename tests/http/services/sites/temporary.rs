@@ -61,6 +61,7 @@ fn with_object() -> Sites {
 }
 
 #[test]
+#[ignore = "slow"]
 fn session_policy_and_revocation_apply_at_every_site() {
     let sites = with_object();
     // The credentials are issued before site sync has seen their user.
@@ -81,6 +82,7 @@ fn session_policy_and_revocation_apply_at_every_site() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn credentials_expire_at_every_site() {
     let sites = with_object();
     sites.put_writer(0, ANN);
@@ -100,6 +102,7 @@ fn credentials_expire_at_every_site() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn removing_a_site_ends_only_the_credentials_that_cross_to_or_from_it() {
     let sites = with_object();
     sites.put_writer(0, ANN);
@@ -113,6 +116,7 @@ fn removing_a_site_ends_only_the_credentials_that_cross_to_or_from_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn credentials_do_not_apply_to_another_identity_of_the_same_name() {
     let sites = with_object();
     let named_like_root = (ROOTS[1].0, "not-that-of-root");
@@ -130,6 +134,7 @@ fn credentials_do_not_apply_to_another_identity_of_the_same_name() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_changed_token_is_invalid_even_if_its_holder_signs_it() {
     let sites = with_object();
     let Session { signer, token } =
@@ -150,6 +155,7 @@ fn a_changed_token_is_invalid_even_if_its_holder_signs_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_site_looks_up_an_ldap_user_in_the_directory() {
     let sites = with_object();
     let settings = format!(

@@ -244,6 +244,7 @@ fn a_lost_copy_does_not_make_its_version_lost() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_workers_and_a_writer_race_without_loss_or_leak() {
     for seed in 0..36 {
         let (world, body) = (World::new(seed), bytes(if seed % 4 < 2 { 50_000 } else { 150_000 }));

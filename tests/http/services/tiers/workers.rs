@@ -141,6 +141,7 @@ fn only_the_deployments_owner_applies_rules_during_an_upgrade() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn versions_that_cannot_be_due_are_rarely_listed() {
     let world = world();
     let listed = || world.store.lifecycle().expiry_counts().judged;

@@ -1,5 +1,4 @@
 //! The steps of the default and the full test run, and what each needs from the machine.
-//! `.config/nextest.toml` selects the Rust tests of the default run.
 
 use std::process::Command;
 
@@ -120,6 +119,7 @@ fn rust_tests(is_full: bool) -> Result<Vec<Step>> {
     let (profile, fastest) = if is_full { ("full", Optimised) } else { ("short", Development) };
     let tests = |name: &str, queue, build, filter: &str| -> Result<Step> {
         let mut nextest = nextest::run(name, build, profile, filter)?;
+        nextest.args(is_full.then_some("--run-ignored=all"));
         nextest.env("BASALT_TEST_SERVER", fastest.server());
         match is_full {
             true => nextest.env_remove("BASALT_SHORT").env_remove("BASALT_MODEL_ONLY"),

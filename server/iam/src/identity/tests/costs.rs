@@ -161,6 +161,7 @@ fn sessions_are_stored_while_a_node_of_an_earlier_release_is_connected() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn independent_changes_do_not_collide() {
     const CHANGES: usize = 32;
     for (sets, cores) in [(1, 1), (1, 32), (8, 1), (8, 4), (8, 32), (16, 32)] {

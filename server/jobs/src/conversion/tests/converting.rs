@@ -243,6 +243,7 @@ fn a_bucket_whose_record_is_missing_keeps_its_files() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn conversion_reuses_the_space_that_it_frees() {
     run(async |mut test| {
         test.minio.put(PLAIN, "0", &Put::new(content(4 << 20)));

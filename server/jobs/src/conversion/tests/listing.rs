@@ -36,6 +36,7 @@ impl TakenOver {
 }
 
 #[test]
+#[ignore = "slow"]
 fn deleted_keys_are_passed_only_once() {
     let layouts: [fn(usize) -> String; 3] =
         [|n| format!("m{n:03}"), |n| format!("m/{n:03}"), |n| format!("m{n:03}/key")];
@@ -56,6 +57,7 @@ fn deleted_keys_are_passed_only_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_bucket_is_found_empty_without_a_look_at_all_that_was_deleted() {
     run(async |mut test| {
         test.come_and_go(PLAIN, 1_510, |number| format!("key {number:04}")).await;

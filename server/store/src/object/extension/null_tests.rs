@@ -148,6 +148,7 @@ async fn race(store: &Tested, slow: &Tested, writer: Writer, after: Duration) ->
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_locked_null_version_outlasts_a_writer_from_before_the_lock() {
     for place in [Place::Only, Place::Head, Place::Archived, Place::Uncovered] {
         for writer in [Writer::Put, Writer::Completion, Writer::Delete, Writer::Removal] {

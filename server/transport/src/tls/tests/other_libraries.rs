@@ -150,6 +150,7 @@ fn command(words: &str) -> Command {
 }
 
 #[test]
+#[ignore = "slow"]
 fn openssl_downloads_while_keys_change() {
     let flags = "-quiet -no_ign_eof -CAfile server.crt -verify_return_error";
     let client = |port| command(&format!("openssl s_client {flags} -connect 127.0.0.1:{port}"));
@@ -167,11 +168,13 @@ fn openssl_downloads_while_keys_change() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn go_downloads_while_keys_change() {
     download(|port| command(&format!("go run main.go {port}")), |_, _, _| {});
 }
 
 #[test]
+#[ignore = "slow"]
 fn java_downloads_while_keys_change() {
     download(|port| command(&format!("java Main.java {port}")), |_, _, _| {});
 }
