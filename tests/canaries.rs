@@ -191,7 +191,7 @@ fn lying_requests(
 }
 
 #[test]
-fn a_blank_drive_that_votes() {
+fn a_new_drive_that_votes_before_it_is_healed() {
     let votes = lying_requests(|_, _, request| match request {
         Request::InstallMap { mut map } => {
             map.drives.iter_mut().for_each(|member| member.voting = true);
@@ -227,7 +227,7 @@ fn a_corrupt_record_answered_as_absent() {
 }
 
 #[test]
-fn a_retry_without_the_outcome() {
+fn a_retry_without_learning_the_previous_outcome() {
     // A "full" reply means that the drive did nothing, so the proposer moves on with the same
     // operation.
     let denies = lying_replies(|number, _, _, reply| match reply {
@@ -240,7 +240,7 @@ fn a_retry_without_the_outcome() {
 }
 
 #[test]
-fn recovery_without_shards_in_hand() {
+fn recovery_without_enough_stored_shards() {
     let claims = lying_replies(|_, _, _, reply| match reply {
         Reply::Holds(holds) => Reply::Holds(vec![true; holds.len()]),
         other => other,
@@ -290,7 +290,7 @@ fn an_acknowledgement_that_counts_drives_instead_of_nodes() {
 }
 
 #[test]
-fn staging_forgotten_over_a_restart() {
+fn staged_shards_forgotten_after_a_restart() {
     let forgets = lying_replies(|_, _, _, reply| match reply {
         Reply::Orphans { .. } => Reply::Orphans { entries: Vec::new(), more: false },
         other => other,
@@ -401,7 +401,7 @@ impl Tamper for Hasty {
 }
 
 #[test]
-fn a_node_that_answers_before_its_drives() {
+fn a_node_that_acknowledges_an_accept_before_it_is_durable() {
     let hasty = || -> Option<Rc<dyn Tamper>> { Some(Rc::new(Hasty)) };
     let name = "a node that answers before its drives";
     find_in_cluster(name, hasty, Quorums::of, |options| {
@@ -430,7 +430,7 @@ impl Tamper for Resentful {
 }
 
 #[test]
-fn a_shard_that_was_read_wrong_taken_for_gone() {
+fn a_shard_treated_as_missing_after_one_corrupt_read() {
     let resentful = || -> Option<Rc<dyn Tamper>> { Some(Rc::new(Resentful::default())) };
     let name = "a shard that was read wrong taken for gone";
     find(name, resentful, Quorums::of, |options| {
@@ -462,7 +462,7 @@ impl Tamper for SaidOnce {
 }
 
 #[test]
-fn a_bucket_that_is_opened_again_only_once() {
+fn a_bucket_reopening_that_is_not_retried() {
     let said_once = || -> Option<Rc<dyn Tamper>> { Some(Rc::new(SaidOnce::default())) };
     find("a bucket that is opened again only once", said_once, Quorums::of, |options| {
         options.drives = 2;
@@ -481,7 +481,7 @@ fn a_bucket_that_is_opened_again_only_once() {
 
 /// Treating late mounts as replacement drives can lose all data.
 #[test]
-fn every_empty_place_taken_for_a_new_drive() {
+fn every_empty_directory_treated_as_a_replacement_drive() {
     find_failure(
         "every empty place taken for a new drive",
         SEEDS,
@@ -603,7 +603,7 @@ fn a_restored_drive_that_is_trusted() {
 }
 
 #[test]
-fn space_that_waits_for_an_offline_drive() {
+fn space_that_is_not_freed_while_a_drive_is_offline() {
     let untrimmed = lying_requests(|_, _, request| match request {
         Request::Trim { key, certificate } => {
             Request::Certify { key, certificate, settled: false, listed: Vec::new() }

@@ -96,7 +96,7 @@ fn is_copy(request: &Request) -> bool {
 }
 
 #[test]
-fn copies_go_along_where_every_quorum_has_one() {
+fn copies_are_sent_with_the_record_if_every_quorum_includes_one() {
     // Five of six drives must accept, and only four get no copy.
     assert_eq!(sent_to(proposal(6, true).start(), is_accept).len(), 6);
     // Twelve of sixteen drives must accept, and fourteen get no copy.
@@ -104,7 +104,7 @@ fn copies_go_along_where_every_quorum_has_one() {
 }
 
 #[test]
-fn copies_come_first_where_a_quorum_could_do_without() {
+fn copies_are_stored_first_if_a_quorum_could_include_none() {
     let mut proposal = proposal(6, false);
     proposal.start();
     let mut step = Step::Wait;
@@ -159,7 +159,7 @@ fn a_proposal_is_retried_if_a_drive_of_its_copies_has_promised_a_higher_ballot()
 
 /// Any proposer that finds a possibly chosen record proposes it again.
 #[test]
-fn a_copy_that_was_read_wrong_is_not_proposed_again() {
+fn a_corrupt_copy_is_not_proposed_again() {
     let Value { record, copy } = value(1);
     let right = copy.expect("it is a small object");
     let wrong = SmallShard { bytes: Bytes::from_static(b"dat!"), ..right.clone() };
@@ -195,7 +195,7 @@ fn an_adopted_record_is_also_proposed_to_a_drive_whose_promise_was_late() {
 }
 
 #[test]
-fn other_bytes_under_the_name_of_a_write_leave_its_outcome_open() {
+fn a_different_record_with_the_same_operation_id_makes_the_outcome_unknown() {
     let other = Record::encode(&Fields { modified_ms: 5, ..value(1).record.fields() });
     let mut proposal = proposal(4, false);
     proposal.start();
@@ -217,7 +217,7 @@ fn passed(sequence: u32, operation: u128) -> Reply {
 }
 
 #[test]
-fn a_decided_write_completes_its_copies_on_a_drive_that_outbid_it() {
+fn a_decided_write_completes_its_copies_on_a_drive_that_promised_a_higher_ballot() {
     let found = FoundHead { head: None, generation: 1, answered: DriveSet::EMPTY };
     let mut update = Update::new(ground(4), key(), value(1), &found, |_| WriteIntent::Write);
     update.start();
@@ -235,7 +235,7 @@ fn a_decided_write_completes_its_copies_on_a_drive_that_outbid_it() {
 }
 
 #[test]
-fn a_write_whose_slot_nobody_remembers_is_not_known() {
+fn a_write_whose_slot_no_drive_remembers_has_an_unknown_outcome() {
     let mut update = update();
     update.start();
     update.on_reply(DriveIndex(0), Reply::Accepted { has_shards: true });
@@ -247,7 +247,7 @@ fn a_write_whose_slot_nobody_remembers_is_not_known() {
 }
 
 #[test]
-fn a_write_asks_a_read_quorum_who_won_its_slot() {
+fn a_write_waits_for_a_read_quorum_to_learn_the_winner_of_its_slot() {
     let mut update = update();
     update.start();
     assert!(matches!(update.on_reply(DriveIndex(0), passed(3, 9)), Step::Wait));
@@ -257,7 +257,7 @@ fn a_write_asks_a_read_quorum_who_won_its_slot() {
 }
 
 #[test]
-fn a_write_that_learns_who_won_its_slot_moves_on_unless_it_is_bound_to_it() {
+fn a_write_that_lost_its_slot_tries_a_later_one_unless_it_is_bound_to_that_slot() {
     let mut free = update();
     free.start();
     free.on_reply(DriveIndex(0), Reply::Accepted { has_shards: true });
@@ -272,7 +272,7 @@ fn a_write_that_learns_who_won_its_slot_moves_on_unless_it_is_bound_to_it() {
 /// The write's record is decided, by it or another proposer, when a drive with a copy reports a
 /// newer map.
 #[test]
-fn a_write_that_counts_its_copies_hears_of_a_newer_map() {
+fn a_decided_write_reports_a_newer_map_while_it_counts_its_copies() {
     let newer = || Reply::Refused {
         refusal: Refusal::OldEpoch(Box::new(SetMap { epoch: Epoch(2), ..SetMap::default() })),
         digest: Default::default(),

@@ -125,8 +125,8 @@ fn besieged(seed: u64) -> Ran {
 }
 
 #[test]
-fn a_besieged_cluster_holds_the_invariants() {
-    hold("a_besieged_cluster_holds_the_invariants", BESIEGED, besieged);
+fn a_cluster_under_constant_node_faults_holds_the_invariants() {
+    hold("a_cluster_under_constant_node_faults_holds_the_invariants", BESIEGED, besieged);
 }
 
 #[test]
@@ -170,8 +170,8 @@ fn misreading(options: &mut world::Options) {
 }
 
 #[test]
-fn wrong_reads_that_pass_lose_nothing() {
-    hold("wrong_reads_that_pass_lose_nothing", MISREADING, |seed| {
+fn transient_read_corruption_loses_no_data() {
+    hold("transient_read_corruption_loses_no_data", MISREADING, |seed| {
         world::run_with(seed, None, Quorums::of, misreading)
     });
 }
@@ -199,8 +199,8 @@ fn lasting(seed: u64) -> Ran {
 }
 
 #[test]
-fn what_lasts_for_minutes_holds_the_invariants() {
-    hold("what_lasts_for_minutes_holds_the_invariants", LASTING, lasting);
+fn long_uploads_and_long_faults_hold_the_invariants() {
+    hold("long_uploads_and_long_faults_hold_the_invariants", LASTING, lasting);
 }
 
 /// Many clients send and read slowly with little memory, so uploads are spooled and downloads suspended.
@@ -298,8 +298,8 @@ fn compressed_objects_hold_the_invariants() {
 }
 
 #[test]
-fn nearly_full_drives_take_every_overwrite() {
-    let name = "-p basalt-tests --test simulation nearly_full_drives_take_every_overwrite";
+fn nearly_full_drives_accept_every_overwrite() {
+    let name = "-p basalt-tests --test simulation nearly_full_drives_accept_every_overwrite";
     check_seeds_on_all_cores(name, scaled(NEARLY_FULL), world::nearly_full::run, drop);
 }
 
@@ -384,8 +384,8 @@ fn churning(seed: u64) -> Ran {
 }
 
 #[test]
-fn what_is_purged_stays_away() {
-    hold("what_is_purged_stays_away", CHURNING, churning);
+fn purged_keys_never_reappear() {
+    hold("purged_keys_never_reappear", CHURNING, churning);
 }
 
 /// Drives are removed from the map as soon as they are offline, and return after keys were purged without them.
@@ -406,8 +406,8 @@ fn evicting(seed: u64) -> Ran {
 }
 
 #[test]
-fn an_evicted_drive_brings_nothing_back() {
-    hold("an_evicted_drive_brings_nothing_back", EVICTING, evicting);
+fn an_evicted_drive_restores_no_purged_keys() {
+    hold("an_evicted_drive_restores_no_purged_keys", EVICTING, evicting);
 }
 
 #[test]
@@ -455,12 +455,16 @@ fn thirty_two_nodes_hold_the_invariants() {
 
 /// Pools are added while nodes die, at every stage of it.
 #[test]
-fn pools_are_added_once_and_whole() {
+fn pools_are_added_completely_and_only_once_despite_crashes() {
     trace();
     let left = RefCell::new(Vec::new());
-    check_seeds("pools_are_added_once_and_whole", scaled(POOLS), |seed| {
-        left.borrow_mut().push(pools::run(seed));
-    });
+    check_seeds(
+        "pools_are_added_completely_and_only_once_despite_crashes",
+        scaled(POOLS),
+        |seed| {
+            left.borrow_mut().push(pools::run(seed));
+        },
+    );
     let count = |wanted| left.borrow().iter().filter(|left| **left == wanted).count();
     let all = [Left::Untouched, Left::Forming, Left::HalfMarked, Left::Formed];
     let counts = all.map(|left| (left, count(left)));
@@ -471,7 +475,7 @@ fn pools_are_added_once_and_whole() {
 
 /// Reruns every seed that has failed before.
 #[test]
-fn seeds_that_were_found_stay_good() {
+fn previously_failing_seeds_pass() {
     trace();
     let mut runs = 0;
     for line in FOUND.lines().filter(|line| !line.starts_with('#') && !line.is_empty()) {
@@ -533,8 +537,8 @@ fn with_losses(seed: u64) -> Ran {
 /// Drives are replaced during writes to degraded sets, which destroys some unacknowledged data. It
 /// must be declared lost, and the cluster must converge.
 #[test]
-fn what_is_lost_is_decided_so() {
-    let totals = hold("what_is_lost_is_decided_so", LOSSES, with_losses);
+fn destroyed_unacknowledged_data_is_declared_lost() {
+    let totals = hold("destroyed_unacknowledged_data_is_declared_lost", LOSSES, with_losses);
     assert!(totals.all.lost > 0 || totals.seeds < LOSSES, "nothing was ever lost");
 }
 
@@ -564,7 +568,7 @@ fn a_deleted_bucket_stays_empty() {
 
 /// Abandoned uploads expire, on any node, and leave nothing behind.
 #[test]
-fn forgotten_uploads_end() {
+fn abandoned_uploads_expire() {
     hold("forgotten_uploads_end", FORGETFUL, |seed| {
         world::run_cluster_with(seed, None, Quorums::of, |options| {
             let (age, interval) = (Duration::from_secs(60), Duration::from_secs(5));
@@ -671,8 +675,12 @@ fn keys_move_between_services_and_rotate_under_load() {
 }
 
 #[test]
-fn a_lost_key_costs_only_what_it_protected() {
-    hold("a_lost_key_costs_only_what_it_protected", SLOW_SERVICES, services::run_lost_keys);
+fn a_lost_encryption_key_affects_only_the_data_that_it_protected() {
+    hold(
+        "a_lost_encryption_key_affects_only_the_data_that_it_protected",
+        SLOW_SERVICES,
+        services::run_lost_keys,
+    );
 }
 
 #[test]
@@ -710,8 +718,8 @@ fn a_scrub_that_is_cut_off_keeps_its_findings() {
 }
 
 #[test]
-fn a_backup_is_of_one_moment_whatever_clients_do() {
-    hold("a_backup_is_of_one_moment_whatever_clients_do", SERVICES, basalt_world::backup::run);
+fn a_backup_under_client_load_is_a_point_in_time_copy() {
+    hold("a_backup_under_client_load_is_a_point_in_time_copy", SERVICES, basalt_world::backup::run);
 }
 
 #[test]
@@ -722,7 +730,7 @@ fn backups_from_every_phase_of_a_move_are_restored() {
 
 /// A user's access is granted and revoked while nodes fail.
 #[test]
-fn rights_end_and_begin_everywhere_when_that_is_acknowledged() {
+fn acknowledged_grants_and_revocations_are_in_force_on_every_node() {
     trace();
     let run = |seed| {
         let came = revocation::run(seed, true);
@@ -730,7 +738,7 @@ fn rights_end_and_begin_everywhere_when_that_is_acknowledged() {
         came
     };
     let (mut acknowledged, mut judged) = (0, 0);
-    let name = "-p basalt-tests --test simulation rights_end_and_begin";
+    let name = "-p basalt-tests --test simulation enabling_or_disabling_a_user_is_in_force_on_every_core_once_acknowledged";
     check_seeds_on_all_cores(name, scaled(RIGHTS), run, |came: Came| {
         acknowledged += came.acknowledged;
         judged += came.judged;
@@ -741,20 +749,20 @@ fn rights_end_and_begin_everywhere_when_that_is_acknowledged() {
 
 /// A canary: changes that are acknowledged once they are stored.
 #[test]
-fn a_change_that_does_not_bind_yet_is_noticed() {
+fn an_access_change_acknowledged_before_it_takes_effect_is_noticed() {
     let is_noticed = |seed| !revocation::run(seed, false).wrong.is_empty();
     assert!((0..RIGHTS).any(is_noticed), "no seed detected the canary");
 }
 
 #[test]
-fn no_erasure_set_is_needed_for_the_keys_of_others() {
+fn an_erasure_set_outage_does_not_affect_the_keys_of_other_sets() {
     trace();
     let check = |seed| {
         let report = set_outages::run(seed, None);
         assert!(report.violations.is_empty(), "{:#?}", report.violations);
         assert!(report.acknowledged >= 3 && report.checked > 50, "hardly anything was checked");
     };
-    let name = "-p basalt-tests --test simulation no_erasure_set_is_needed";
+    let name = "-p basalt-tests --test simulation an_erasure_set_outage_does_not_affect_the_keys_of_other_sets";
     check_seeds_on_all_cores(name, scaled(SET_OUTAGES), check, drop);
 }
 
@@ -780,9 +788,9 @@ fn check_bit_rot(seed: u64) {
 
 /// Payloads suffer bit rot and a drive is rolled back, while no client reads.
 #[test]
-fn what_nobody_reads_is_mended() {
+fn corruption_is_healed_without_client_reads() {
     trace();
-    let name = "-p basalt-tests --test simulation what_nobody_reads_is_mended";
+    let name = "-p basalt-tests --test simulation corruption_is_healed_without_client_reads";
     check_seeds_on_all_cores(name, scaled(DECAYING), check_bit_rot, drop);
 }
 

@@ -51,7 +51,7 @@ struct Latencies {
 }
 
 #[test]
-fn a_slow_or_missing_drive_is_hardly_felt() {
+fn a_slow_or_missing_drive_adds_little_latency() {
     let whole = run(State::Whole);
     println!("{whole:?}");
     // With one node offline, too few drives remain for the fast quorum, so a PUT needs two rounds.

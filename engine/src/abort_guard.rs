@@ -29,7 +29,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn others_are_notified_only_of_a_panic() {
+    fn the_guard_notifies_on_a_panic_and_not_on_completion() {
         let notified = Cell::new(0);
         let tell = || notified.set(notified.get() + 1);
         AbortGuard::new(tell).done();

@@ -332,7 +332,7 @@ fn a_record() {
 }
 
 #[test]
-fn a_record_with_an_annex() {
+fn a_record_with_an_extension() {
     use crate::record::{
         ExternalVersionId, ObjectLockState, PendingFlags, RecordExtension, Retention,
         RetentionMode, Transform,

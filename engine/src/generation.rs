@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bridge_says_what_the_end_before_it_said() {
+    fn a_bridge_keeps_the_kind_of_the_record_before_it() {
         let slot = Slot::first(1);
         let of_absent = bridge(OperationId(1), slot, None);
         assert_eq!(of_absent.kind(), Kind::Tombstone);

@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_rows_ascend_and_a_deployment_can_start_at_the_last() {
+    fn levels_ascend_and_the_newest_has_a_format_code() {
         assert!(LEVELS.iter().enumerate().all(|(index, row)| row.0 as usize == index));
         assert!(LEVELS.is_sorted_by(|a, b| a.1 < b.1));
         assert!(LEVELS.is_sorted_by(|a, b| a.2.is_none() || a.2 < b.2));

@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_step_that_may_be_right_dates_late_and_expires_by_the_earlier_time() {
+    fn an_uncertain_clock_step_uses_the_later_time_to_date_and_the_earlier_to_expire() {
         for clients in [&[][..], &[Clients::FollowStep, Clients::KeepExpected]] {
             let clock = lone();
             clients.iter().for_each(|client| clock.note_client(*client));
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn the_latest_writer_decides_about_a_step() {
+    fn the_latest_writer_decides_whether_a_clock_step_is_followed() {
         let clock = lone();
         clock.note_writer(Clients::FollowStep);
         clock.note_writer(Clients::KeepExpected);
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_of_a_cluster_confirms_nothing_by_itself() {
+    fn a_cluster_node_does_not_confirm_its_own_clock() {
         let start = Times::of_system(WallMs(START), 50);
         let clock = NodeClock::new(start, 1000);
         assert_eq!(clock.times(WallMs(START), 50).confirmed, WallMs(0));

@@ -94,7 +94,7 @@ mod tests {
     use futures_util::FutureExt;
 
     #[test]
-    fn a_wait_ends_when_the_number_is_reached_or_fails() {
+    fn a_wait_ends_when_its_number_is_reached_or_with_the_first_error() {
         let progress = Progress::default();
         let mut wait = Box::pin(progress.wait(3));
         assert_eq!((&mut wait).now_or_never(), None);

@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn subsets_are_what_sets_of_numbers_are() {
+    fn a_subset_behaves_like_a_btree_set() {
         use std::collections::BTreeSet;
         let of = |numbers: &BTreeSet<usize>| numbers.iter().copied().collect::<ShardSet>();
         let samples: Vec<BTreeSet<usize>> = [0u16, 1, 0x8000, 0x8001, 0b1010, 0b0110, u16::MAX]

@@ -491,7 +491,7 @@ mod tests {
     }
 
     #[test]
-    fn a_superblock_says_what_was_put_into_it() {
+    fn a_superblock_round_trips() {
         for copy in 0..=FAR_COPY {
             let block = sample(1).encode(copy);
             assert_eq!(Superblock::decode(&block, copy), Some(sample(1)));
@@ -549,7 +549,7 @@ mod tests {
     }
 
     #[test]
-    fn where_the_fields_of_files_and_the_manifest_copy_stand() {
+    fn offsets_of_the_file_and_manifest_copy_fields() {
         let block = sample(1).encode(0);
         let numbers = [1024, 1032, 1040, 1048, 1056].map(|at| read_u64(&block, at));
         assert_eq!(numbers, [640, 400, 360, 1, 12]);
@@ -560,7 +560,7 @@ mod tests {
 
     /// Drives that were formatted before the counts were kept have zeros there.
     #[test]
-    fn where_the_counts_of_sets_stand() {
+    fn offsets_of_the_set_counts() {
         let block = sample(1).encode(0);
         assert_eq!(block[64..72], [3, 0, 4, 0, 2, 0, 11, 0]);
         let unknown = Superblock { sets: SetCount::default(), ..sample(1) };
@@ -568,7 +568,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shard_whose_extents_do_not_hold_its_runs_stands_nowhere() {
+    fn a_location_whose_extents_do_not_hold_its_runs_is_invalid() {
         let regions = Regions { segment_length: BlockCount(1024), ..sample(1).regions };
         let have = |data_blocks, lengths: &[u64]| {
             let extent =

@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_ones_are_remembered_by_key_and_slot() {
+    fn recently_superseded_records_are_found_by_key_and_slot() {
         let key = |name: &str| Key::new(Keyspace::Objects, Incarnation(1), name.as_bytes());
         let slot = |sequence: usize| Slot { generation: 1, sequence: sequence as u32 };
         let mut superseded = Superseded::default();

@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn others_have_their_turn_after_so_many() {
+    fn a_yielder_yields_after_a_fixed_number_of_items() {
         let left = Cell::new(0);
         let mut turns = Yielder::new(async || left.set(left.get() + 1));
         for _ in 0..10 * ITEMS_PER_YIELD {

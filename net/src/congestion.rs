@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn prompt_drives_get_a_bounded_number_of_requests_and_a_hung_node_does_not_use_it_up() {
+    fn requests_to_fast_drives_are_bounded_and_a_hung_node_does_not_use_up_the_limit() {
         let (mut set, now) = loaded(DEPTH_MAX, 0, SECOND);
         assert!(!set.has_room(now) && !set.is_overloaded(now));
         set.answered(DriveIndex(0), LatencyClass::ReadSmall, now, now);
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn an_idle_set_has_room_however_slow_it_was() {
+    fn an_idle_set_admits_requests_however_slow_it_was() {
         let (mut set, now) = loaded(0, DRIVES, 20 * SECOND);
         assert!(set.has_room(now));
         assert_eq!(set.timeout(SECOND, now), TIMEOUT_MAX);

@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn memberships_rise_until_all_sets_are_members() {
+    fn membership_advances_in_steps_until_all_sets_are_members() {
         let mut members = Members::LEGACY;
         for (sets, target, source) in [(1, 1, 1), (4, 4, 1), (6, 4, 4), (6, 6, 4), (6, 6, 6)] {
             assert!(members.towards(sets) > members);

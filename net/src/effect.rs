@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_moved_write_is_judged_only_by_a_head_that_is_not_past_its_slot() {
+    fn the_outcome_of_a_moved_write_is_known_only_from_a_head_not_past_its_slot() {
         let effect = |sequence, new: Head, old: Option<Head>| {
             let (slot, own) = head(sequence, 1);
             Effect::of_moved_log((slot, own.operation()), &new, old.as_ref())

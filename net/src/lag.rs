@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_late_again_and_again_lags_until_it_answers_like_its_peers() {
+    fn a_repeatedly_late_drive_lags_until_it_answers_as_fast_as_its_peers() {
         let mut lag = Lag::new(4);
         for (round, took) in (0..).zip([10, 10, 1, 10, 10, 10]) {
             assert_eq!(lag.lagging(), DriveSet::EMPTY, "round {round}");
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_slow_everywhere_is_nobodys_fault() {
+    fn no_drive_lags_when_all_are_slow() {
         let mut lag = Lag::new(4);
         (0..10).for_each(|round| read(&mut lag, 1000 * round, [100, 200, 300, 400]));
         lag.asked(DriveSet::all(4), at(10_000));
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn one_stall_is_one_strike() {
+    fn one_stall_that_delays_many_requests_counts_once() {
         let mut lag = Lag::new(4);
         (0..20).for_each(|sent| lag.asked(DriveSet::one(LAST), at(sent)));
         (0..20).for_each(|sent| lag.answered(LAST, at(sent), REPUTE, at(100)));
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn who_hangs_lags_and_is_given_hardly_anything() {
+    fn a_hung_drive_lags_and_is_rarely_retried() {
         let (mut lag, hung) = (Lag::new(4), DriveSet::one(LAST));
         lag.asked(hung, at(0));
         (0..3).for_each(|time| lag.waited(hung, at(5 * time), REPUTE, at(5 * time + 5)));

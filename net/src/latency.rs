@@ -372,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn a_drive_does_not_rest_for_what_a_busy_core_adds() {
+    fn queueing_delay_of_a_busy_core_does_not_back_off_a_drive() {
         let ms = Duration::from_millis;
         for (queueing_delay, takes, rests) in [(0, 5, true), (3, 5, false), (3, 40, true)] {
             let (mut pace, now) = (SetLatency::new(Quorums::of(4)), Moment::default());
@@ -386,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn a_drive_that_is_slower_than_the_others_rests_after_a_few_answers() {
+    fn a_drive_slower_than_the_others_is_backed_off_after_a_few_answers() {
         let mut pace = pace(4);
         assert_eq!(pace.usual(LatencyClass::Step).map(|usual| usual.as_millis()), Some(1));
         assert_eq!(pace.usual(LatencyClass::Look), None);
@@ -402,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn one_long_answer_is_nothing_and_no_answers_are_soon_too_many() {
+    fn one_slow_answer_is_tolerated_and_repeated_missing_answers_cause_a_backoff() {
         let mut pace = pace(4);
         pace.answered(DriveIndex(2), LatencyClass::Step, 100 * MILLI, at(1));
         pace.late(only(0), LatencyClass::Step, 5 * MILLI, at(1));
@@ -412,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn where_all_are_slow_nobody_is() {
+    fn no_drive_is_backed_off_when_all_are_slow() {
         let mut pace = pace(4);
         for _ in 0..100 {
             all(&mut pace, 50 * MILLI, at(1));
@@ -423,7 +423,7 @@ mod tests {
     }
 
     #[test]
-    fn who_fails_rests_at_once_and_longer_each_time_until_it_is_well() {
+    fn a_failing_drive_is_backed_off_at_once_and_longer_each_time_until_it_recovers() {
         let mut pace = pace(4);
         let drive = DriveIndex(3);
         for (from, until) in [(10, 11), (11, 13), (13, 17), (17, 25), (25, 41), (41, 57)] {
@@ -441,7 +441,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_drive_is_known_again_by_its_first_answers_after_its_rest() {
+    fn a_drive_that_is_still_slow_after_its_backoff_is_backed_off_again_quickly() {
         let mut pace = pace(4);
         while pace.backed_off(at(1)).is_empty() {
             pace.answered(DriveIndex(1), LatencyClass::Step, 90 * MILLI, at(1));

@@ -398,7 +398,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_is_content_with_the_drives_that_it_asked_first() {
+    fn a_read_completes_with_the_drives_that_it_asked_first() {
         let mut lookup = Lookup::of_head(context(), key(), drives([1, 2]), drives([1]));
         let step = lookup.start();
         assert!(matches!(step, Step::SendSome(_)) && asked(&step) == drives([1, 2]));

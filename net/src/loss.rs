@@ -177,7 +177,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_is_given_up_that_may_come_back() {
+    fn data_that_may_still_be_recovered_is_never_declared_lost() {
         let all = [false, true];
         for (decided, is_gone) in all.into_iter().flat_map(|one| all.map(|other| (one, other))) {
             for lasted in all {

@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn replies_come_until_all_who_answer_are_gone() {
+    fn replies_end_when_all_senders_are_dropped() {
         let (answers, mut replies) = Replies::expect(2);
         assert_eq!(next(&mut replies), None);
         let other = answers.clone();
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn replies_of_two_questions_come_together() {
+    fn replies_of_two_batches_can_be_merged() {
         let (first, replies) = Replies::expect(1);
         let (second, later) = Replies::expect(1);
         let mut both = replies.and(later);
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn who_waits_is_woken_by_a_reply_and_by_the_end() {
+    fn a_waiter_is_woken_by_a_reply_and_by_the_last_sender_dropping() {
         let (answers, mut replies) = Replies::expect(1);
         let (waker, woken) = counting_waker();
         let mut task = Context::from_waker(&waker);
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_abandoned_keeps_no_reply() {
+    fn a_dropped_receiver_keeps_no_replies() {
         let (answers, replies) = Replies::expect(2);
         answers.send(DriveIndex(0), Reply::Done);
         let arrivals = Rc::clone(&replies.arrivals[0]);
@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn a_watch_hears_of_every_drive_once_whoever_waits() {
+    fn an_observer_sees_each_drive_once_even_if_the_receiver_is_dropped() {
         let open = [1, 2, 3].map(DriveIndex).into_iter().collect();
         let question =
             BatchInfo { set: SetIndex(0), work: LatencyClass::Look, sent: Moment(0), open };

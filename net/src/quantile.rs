@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn five_of_a_hundred_answers_are_longer() {
+    fn about_five_percent_of_answers_exceed_the_estimate() {
         let mut estimate = P95::default();
         for shortest_us in [100.0, 20_000.0, 3.0] {
             durations(shortest_us).take(2_000).for_each(|took| estimate.add(took));
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_for_the_worse_is_followed_within_a_few_answers() {
+    fn the_estimate_follows_a_slowdown_within_a_few_answers() {
         let mut estimate = P95::of(Duration::from_micros(100));
         (0..10).for_each(|_| estimate.add(Duration::from_millis(50)));
         assert!(estimate.duration() > Duration::from_millis(10), "{estimate:?}");

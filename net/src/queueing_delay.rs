@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_longest_wait_counts_within_a_bound_and_fades() {
+    fn the_delay_is_the_longest_wait_up_to_a_limit_and_decays() {
         let (queueing_delay, now, ms) =
             (QueueingDelay::default(), Moment::default(), Duration::from_millis);
         [ms(1), ms(8), ms(2)].into_iter().for_each(|waited| queueing_delay.note(waited, now));

@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn with_few_answers_two_records_may_pass_for_chosen() {
+    fn with_few_answers_two_records_may_both_appear_chosen() {
         assert_eq!(candidate(16, &[1, 1, 1, 1, 2, 2, 2, 2]), Some((2, false)));
         assert_eq!(candidate(16, &[1, 1, 1, 1, 1, 2, 2, 2]), Some((1, true)));
         assert_eq!(candidate(16, &[1, 1, 1, 1, 2, 2, 2, 2, 2]), Some((2, true)));

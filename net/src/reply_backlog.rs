@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn downloads_wait_only_while_most_peers_do() {
+    fn downloads_are_delayed_only_while_most_peers_have_a_backlog() {
         let delay = |waits: &[u64], after| {
             let (backlog, now) = (ReplyBacklog::new(4), Moment::default());
             for (peer, ms) in (0..).map(NodeIndex).zip(waits) {

@@ -331,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn it_says_what_an_operator_needs() {
+    fn the_banner_shows_the_endpoint_drives_capacity_and_client_commands() {
         let text = banner(file(false));
         for expected in [
             "Endpoint:   http://127.0.0.1:9000\n",
@@ -348,14 +348,14 @@ mod tests {
     }
 
     #[test]
-    fn the_own_client_comes_before_others() {
+    fn basalt_client_commands_are_shown_before_those_of_aws_and_mc() {
         let text = banner(Origin::Environment);
         let places = ["  basalt alias set ", "  basalt mb ", "  basalt cp ", "  aws ", "  mc "];
         assert!(places.map(|it| text.find(it).unwrap()).is_sorted(), "{text}");
     }
 
     #[test]
-    fn several_nodes_are_counted_and_their_drives_assumed() {
+    fn a_cluster_banner_counts_nodes_and_assumes_equal_drive_sizes() {
         let mut config = config_of(Origin::Environment, "http://n{1...4}/d{1...8}");
         let said = text(&config, MEMORY);
         for expected in [
@@ -381,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unspecified_address_is_shown_as_one_that_connects() {
+    fn a_wildcard_address_is_shown_as_reachable_addresses() {
         for any in [IpAddr::V4(Ipv4Addr::UNSPECIFIED), IpAddr::V6(Ipv6Addr::UNSPECIFIED)] {
             let endpoints = endpoints("http", (any, 9000).into());
             assert_eq!(endpoints.last().unwrap(), "http://127.0.0.1:9000");

@@ -366,12 +366,12 @@ mod tests {
     }
 
     #[test]
-    fn clap_finds_no_fault() {
+    fn the_command_definition_passes_claps_checks() {
         command().debug_assert();
     }
 
     #[test]
-    fn flags_stand_anywhere() {
+    fn flags_are_accepted_in_any_position() {
         let (after, _) = server(&["server", "/data", "--address", ":9100"]);
         let (before, global) = server(&["--json", "server", "--address=:9100", "/data"]);
         assert_eq!(after.address, before.address);
@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_without_effect_are_noticed() {
+    fn unimplemented_minio_flags_are_recorded() {
         let (given, _) = server(&["server", "--memlimit", "4GiB", "--no-compat", "/data"]);
         assert_eq!(Vec::from_iter(given.minio_flags.iter().map(|flag| flag.name)), ["memlimit"]);
         assert!(given.no_compat);

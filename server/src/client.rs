@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clap_finds_no_fault() {
+    fn the_command_definition_passes_claps_checks() {
         Cli::command().debug_assert();
     }
 

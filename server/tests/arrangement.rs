@@ -81,7 +81,7 @@ fn a_drive_of_another_deployment_claims_no_position() {
 }
 
 #[test]
-fn a_command_line_that_describes_other_sets_is_left_to_be_refused() {
+fn paths_are_not_reordered_if_the_command_line_describes_other_sets() {
     let blank = || LocationContents::Blank;
     let new_pool_first = [blank(), blank(), drive(2), drive(3), drive(0), drive(1)];
     assert_eq!(paths(&new_pool_first), [0, 1, 2, 3, 4, 5]);

@@ -404,7 +404,7 @@ fn a_drive_verifies_the_shards_of_its_snapshot_that_it_has_freed_since() {
 
 #[test]
 #[ignore = "slow"]
-fn a_backup_is_whole_while_another_drive_has_what_one_has_lost() {
+fn a_backup_succeeds_if_each_corrupt_block_is_intact_on_another_drive() {
     let mut cluster = start("d{1...2}");
     let runs = [&b"needle one"[..], &vec![7; 3 << 20], b"needle two"].concat();
     cluster.client(0).put("/lake/runs", &runs);

@@ -10,7 +10,7 @@ use basalt_wire::admin::encryption::encrypt_admin_body_fast;
 const LIMIT: Duration = Duration::from_secs(300);
 
 #[test]
-fn help_is_as_reviewed() {
+fn the_help_and_version_match_the_expected_text() {
     let cluster = Cluster::new(server_program!(), 1);
     let output = cluster.run(&["server", "--help"], &[]);
     assert!(output.status.success());
@@ -107,7 +107,7 @@ fn the_banner_says_what_the_loss_of_a_node_would_mean_with_the_stored_parity() {
 }
 
 #[test]
-fn a_wrong_command_line_ends_with_two() {
+fn an_invalid_command_line_exits_with_code_2() {
     let cluster = Cluster::new(server_program!(), 1);
     for (arguments, expected) in [
         (&["server"][..], "no drive is named"),
@@ -137,7 +137,7 @@ fn a_wrong_command_line_ends_with_two() {
 }
 
 #[test]
-fn a_node_that_is_none_of_those_named_ends() {
+fn a_server_exits_unless_the_urls_identify_it_as_exactly_one_node() {
     let cluster = Cluster::new(server_program!(), 1);
     let root = [("MINIO_ROOT_USER", "operator"), ("MINIO_ROOT_PASSWORD", "a good secret")];
     // Below the test's own place, should one of them be taken for this machine after all.
@@ -161,7 +161,7 @@ fn a_node_that_is_none_of_those_named_ends() {
 }
 
 #[test]
-fn a_wrong_environment_ends_with_two() {
+fn an_invalid_environment_exits_with_code_2() {
     let cluster = Cluster::new(server_program!(), 1);
     for (variables, expected) in [
         (&[("MINIO_ROOT_USER", "operator")][..], "credentials are incomplete"),
@@ -180,7 +180,7 @@ fn a_wrong_environment_ends_with_two() {
 }
 
 #[test]
-fn a_foreign_directory_ends_with_one_and_keeps_its_files() {
+fn a_directory_with_foreign_files_causes_exit_code_1_and_keeps_its_files() {
     let cluster = Cluster::new(server_program!(), 1);
     let letter = cluster.path("d1/letter.txt");
     std::fs::create_dir(cluster.path("d1")).unwrap();
@@ -194,7 +194,7 @@ fn a_foreign_directory_ends_with_one_and_keeps_its_files() {
 }
 
 #[test]
-fn refusals_are_json_where_logs_are() {
+fn start_up_errors_are_json_when_logs_are_json() {
     let cluster = Cluster::new(server_program!(), 1);
     let (code, said) = cluster.refusal(&["server", "--json", "/"], &[]);
     assert_eq!(code, 2);
@@ -218,7 +218,7 @@ fn only_a_stopped_drive_is_inspected() {
 }
 
 #[test]
-fn only_an_empty_directory_is_given_to_a_new_drive() {
+fn replace_accepts_only_empty_directories() {
     let cluster = Cluster::new(server_program!(), 1);
     let [full, empty] = ["full", "empty"].map(|name| cluster.path(name));
     std::fs::create_dir(&full).unwrap();
@@ -274,7 +274,7 @@ fn a_server_starts_stops_starts_again_and_its_drives_can_be_inspected() {
 
 /// Whoever read its log may have ended: that is no reason not to serve, nor not to stop.
 #[test]
-fn a_server_whose_log_nobody_reads_serves_and_stops() {
+fn a_server_with_a_closed_output_pipe_serves_and_stops() {
     let mut cluster = Cluster::new(server_program!(), 1);
     let (reader, writer) = std::io::pipe().unwrap();
     drop(reader);
@@ -328,7 +328,7 @@ fn ask_securely(
 }
 
 #[test]
-fn https_is_served_where_certificates_are_and_changed_ones_are_taken_over() {
+fn certificates_enable_https_and_are_reloaded_when_they_change() {
     use std::io::{Read, Write};
     let mut cluster = Cluster::new(server_program!(), 1);
     let certificates = cluster.path("certs");

@@ -148,7 +148,7 @@ fn a_node_with_a_wrong_clock_is_named_and_follows_the_majority() {
 }
 
 #[test]
-fn a_reader_that_shares_the_wrong_clock_misdates_no_write_of_others() {
+fn a_client_with_the_same_wrong_clock_does_not_affect_the_dates_of_other_writes() {
     let cluster = cluster_of(1);
     let began = write(&cluster, 0).1;
     step(&cluster, 0, 365 * DAY);
@@ -159,7 +159,7 @@ fn a_reader_that_shares_the_wrong_clock_misdates_no_write_of_others() {
 }
 
 #[test]
-fn a_single_node_holds_a_step_back_until_it_is_confirmed_also_across_a_restart() {
+fn a_single_node_ignores_a_clock_jump_until_it_is_confirmed_even_after_a_restart() {
     let mut cluster = cluster_of(1);
     let (version, began) = write(&cluster, 0);
     step(&cluster, 0, 365 * DAY);

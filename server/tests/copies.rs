@@ -158,7 +158,7 @@ fn one_command_activates_all_marked_nodes_of_a_cluster() {
 }
 
 #[test]
-fn a_copy_stays_one_after_its_marked_drives_are_gone() {
+fn a_deployment_remains_a_copy_after_its_marked_drives_are_decommissioned() {
     let mut cluster = Cluster::new_in(env!("CARGO_TARGET_TMPDIR"), server_program!(), 1);
     cluster.start(&["old{1...2}"]);
     cluster.stop(0);

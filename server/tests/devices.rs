@@ -130,7 +130,7 @@ fn devices_that_changed_their_names_are_used() {
 }
 
 #[test]
-fn what_is_foreign_is_left_as_it_is_and_the_remedy_works() {
+fn a_device_with_foreign_data_is_left_unchanged_and_the_remedy_works() {
     let Some([device]) = loops() else { return };
     let mut cluster = new_node();
     let is_refused_for = |cluster: &Cluster, what: &str| {
@@ -171,7 +171,7 @@ fn names_of_devices_are_checked() {
 }
 
 #[test]
-fn a_device_gives_up_what_is_discarded_and_a_file_does_not() {
+fn discard_frees_blocks_on_a_device_but_not_in_a_file() {
     let Some([device]) = loops() else { return };
     let file = NamedTempFile::new_in(env!("CARGO_TARGET_TMPDIR")).expect("a file");
     let cases =

@@ -22,7 +22,7 @@ fn bring_forward(data_file: &Path, copies: usize) {
 }
 
 #[test]
-fn drives_of_a_later_release_are_left_as_they_are() {
+fn drives_of_a_later_release_are_left_unchanged() {
     let mut cluster = Cluster::new(server_program!(), 1);
     let files = [1, 2, 3, 4].map(|number| cluster.path(&format!("d{number}/basalt.data")));
     let written = || files.each_ref().map(|file| fs::metadata(file).unwrap().modified().unwrap());

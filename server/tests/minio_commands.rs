@@ -145,7 +145,7 @@ fn certificates_are_found_in_a_kubernetes_volume_without_cas() {
 }
 
 #[test]
-fn what_cannot_be_ignored_stops_the_server_and_the_check_with_a_remedy() {
+fn settings_that_cannot_be_ignored_stop_the_server_and_the_check_with_a_remedy() {
     let cluster = Cluster::new(server_program!(), 1);
     // The port is taken, so a start that is not refused ends too.
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();

@@ -180,7 +180,7 @@ fn pools_that_were_copied_before_and_after_a_move_fail_the_health_check_until_th
 }
 
 #[test]
-fn nodes_are_joined_by_one_that_brings_a_pool() {
+fn a_new_node_joins_a_cluster_with_its_own_pool() {
     let mut cluster = Cluster::new(server_program!(), 3);
     let pool = |cluster: &Cluster, node| cluster.drive_url(node, &format!("n{node}/d{{1...2}}"));
     let clients = [0, 1, 2].map(|node| cluster.client(node));

@@ -7,7 +7,7 @@ use basalt_harness::{Cluster, server_program, text};
 use serde_json::Value;
 
 #[test]
-fn it_waits_for_a_server_that_starts_later() {
+fn ready_waits_for_a_server_that_starts_later() {
     let mut cluster = Cluster::new(server_program!(), 1);
     let url = cluster.url(0);
     let (code, said) = cluster.refusal(&["ready", &url, "--timeout", "100ms"], &[]);

@@ -220,7 +220,7 @@ fn an_export_has_versions_and_metadata_on_request() {
 }
 
 #[test]
-fn the_report_names_what_is_lost_or_may_be_out_of_date() {
+fn the_report_names_lost_and_possibly_outdated_objects() {
     let mut cluster = filled("d{1...4}");
     cluster.stop(0);
     copy(&cluster, "d1", "old1");

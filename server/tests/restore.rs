@@ -206,7 +206,7 @@ fn a_drive_that_the_backup_left_out_is_emptied_and_healed() {
 
 #[test]
 #[ignore = "slow"]
-fn a_backup_of_0_4_0_that_lacks_a_drive_is_not_called_whole_and_replaces_no_drive() {
+fn a_backup_of_0_4_0_that_lacks_a_drive_fails_to_verify_and_replaces_no_drive() {
     let mut cluster = backed_up(FOUR);
     cluster.stop(0);
     strip_records(&cluster, "monday");
@@ -225,7 +225,7 @@ fn a_backup_of_0_4_0_that_lacks_a_drive_is_not_called_whole_and_replaces_no_driv
 
 #[test]
 #[ignore = "slow"]
-fn a_backup_whose_check_failed_is_not_called_whole() {
+fn a_backup_whose_check_failed_fails_to_verify() {
     let cluster = backed_up(FOUR);
     let failed = r#"s/"check_failed":false/"check_failed":true/"#;
     succeed(&cluster, &format!("sed -i '{failed}' monday/drive*/basalt.backup"));

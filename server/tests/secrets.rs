@@ -142,7 +142,7 @@ fn check(former: &[u8; 32], before: &Variables, change: &Variables, after: &Vari
 }
 
 #[test]
-fn former_root_credentials_open_nothing_on_any_drive() {
+fn former_root_credentials_decrypt_nothing_on_any_drive() {
     let new = ("BASALT_ROOT_PASSWORD", "another good secret");
     let change = [new, ("BASALT_ROOT_USER_OLD", USER), ("BASALT_ROOT_PASSWORD_OLD", SECRET)];
     check(
@@ -154,7 +154,7 @@ fn former_root_credentials_open_nothing_on_any_drive() {
 }
 
 #[test]
-fn a_former_master_key_opens_nothing_on_any_drive() {
+fn a_former_master_key_decrypts_nothing_on_any_drive() {
     let (root, new) = (("BASALT_ROOT_PASSWORD", SECRET), ("MINIO_KMS_SECRET_KEY", KEY));
     let change = [root, new, ("BASALT_KMS_SECRET_KEY_OLD", FORMER_KEY)];
     check(&[1; 32], &[root, ("MINIO_KMS_SECRET_KEY", FORMER_KEY)], &change, &[root, new]);

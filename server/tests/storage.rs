@@ -196,7 +196,7 @@ fn a_file_that_is_truncated_while_the_server_runs_is_noticed() {
 
 #[test]
 #[ignore = "slow"]
-fn a_drive_without_its_start_is_restored_or_refused_and_never_formatted() {
+fn a_drive_with_zeroed_first_blocks_is_restored_or_refused_and_never_formatted() {
     const BYTES: usize = 300_000;
     for drives in ["d1", "d{1...4}"] {
         let mut cluster = new_node(&[]);
@@ -232,7 +232,7 @@ fn a_drive_without_its_start_is_restored_or_refused_and_never_formatted() {
 }
 
 #[test]
-fn a_limit_that_is_no_size_is_refused() {
+fn an_invalid_or_too_small_file_size_limit_is_refused() {
     let cluster = new_node(&[]);
     for value in ["large", "1MiB"] {
         let variables = [ROOT[0], ROOT[1], (FILE_SIZE_MAX, value)];

@@ -25,7 +25,7 @@ fn hear(socket: &UnixDatagram, wanted: &str) -> String {
 }
 
 #[test]
-fn a_node_tells_of_its_start_its_restart_and_its_end() {
+fn a_node_notifies_systemd_of_its_start_restart_and_stop() {
     let mut cluster = Cluster::new(server_program!(), 1);
     let socket = UnixDatagram::bind(cluster.path("socket")).unwrap();
     let client = cluster.client(0);

@@ -48,7 +48,7 @@ fn assert_says(said: &str, parts: &[&str]) {
 }
 
 #[test]
-fn questions_do_not_become_drives() {
+fn the_words_help_and_version_are_not_mistaken_for_drives() {
     let mut cluster = Cluster::new(server_program!(), 1);
     for (typed, meant) in [
         ("version", "--version"),
@@ -97,7 +97,7 @@ fn files_that_were_saved_on_windows_are_read() {
 }
 
 #[test]
-fn an_odd_secret_stops_only_a_first_start() {
+fn a_suspicious_secret_stops_only_a_first_start() {
     let mut cluster = Cluster::new(server_program!(), 1);
     let root = [ROOT[0], ("MINIO_ROOT_PASSWORD", "swordfish\r")];
     let said = refused(&cluster, &["d"], &root);
@@ -108,7 +108,7 @@ fn an_odd_secret_stops_only_a_first_start() {
 }
 
 #[test]
-fn drives_that_were_made_of_quotes_are_not_left_behind() {
+fn existing_drives_with_quotes_in_their_paths_are_still_used() {
     let mut cluster = Cluster::new(server_program!(), 1);
     let drives = "\"d{1...2}\"";
     assert_says(&refused(&cluster, &[drives], &ROOT), &["a quote", "--confirm names"]);
@@ -117,7 +117,7 @@ fn drives_that_were_made_of_quotes_are_not_left_behind() {
 }
 
 #[test]
-fn a_directory_with_other_files_than_certificates_is_no_reason_for_http() {
+fn unrecognised_files_in_the_certificate_directory_need_confirmation_for_http() {
     let mut cluster = Cluster::new(server_program!(), 1);
     let line = ["--certs-dir", "certs", "d"];
     fs::create_dir_all(cluster.path("certs/CAs")).unwrap();
@@ -137,7 +137,7 @@ fn a_directory_with_other_files_than_certificates_is_no_reason_for_http() {
 }
 
 #[test]
-fn a_first_start_asks_where_only_some_drives_are_mounted() {
+fn a_first_start_needs_confirmation_if_only_some_drives_are_mounted() {
     // /dev/shm is mounted onto the root file system, and the link leads there.
     let device = |path: &Path| rustix::fs::stat(path).unwrap().st_dev;
     let mut places = ["/tmp", "/var/tmp", env!("CARGO_TARGET_TMPDIR"), "/"]
@@ -158,7 +158,7 @@ fn a_first_start_asks_where_only_some_drives_are_mounted() {
 }
 
 #[test]
-fn a_pool_for_each_node_is_asked_about() {
+fn one_pool_for_each_node_needs_confirmation() {
     let mut cluster = Cluster::new(server_program!(), 2);
     let address = cluster.addresses[0].to_string();
     let [one, other] = [0, 1].map(|node| cluster.drive_url(node, &format!("n{node}")));
@@ -238,7 +238,7 @@ fn a_wrong_value_in_valid_json_is_reported_with_its_line() {
 }
 
 #[test]
-fn what_stands_beside_a_drive_is_named_and_left_alone() {
+fn foreign_files_in_a_drive_directory_are_reported_and_left_unchanged() {
     let mut cluster = Cluster::new(server_program!(), 1);
     serve(&mut cluster, &["d"], &ROOT, put);
     fs::write(cluster.path("d/.bashrc"), "mine").unwrap();

@@ -279,7 +279,7 @@ fn a_pool_whose_volumes_are_missing_is_not_added() {
 }
 
 #[test]
-fn a_new_cluster_starts_in_memory() {
+fn a_new_cluster_starts_on_tmpfs() {
     let mut cluster = new_cluster(2);
     let Some(_mounts) = Mounts::new(&cluster, &TMPFS.replace("64m", "256m")) else { return };
     let urls = [0, 1].map(|node| cluster.drive_url(node, &format!("data/d{node}")));
@@ -290,7 +290,7 @@ fn a_new_cluster_starts_in_memory() {
 
 /// As Kubernetes prepares it for a pod: only the group has access, and `lost+found` is root's.
 #[test]
-fn a_volume_of_root_under_another_user() {
+fn a_root_owned_volume_with_a_non_root_server() {
     const USER: u32 = 12_345;
     let mut cluster = new_cluster(1);
     let commands = format!(

@@ -399,7 +399,7 @@ fn cluster_records_are_linearizable() {
 
 /// Random walks reach this state too rarely to guard it.
 #[test]
-fn a_ballot_of_a_growth_is_not_chosen_by_the_previous_members_alone() {
+fn a_ballot_during_an_expansion_is_not_chosen_by_the_previous_members_alone() {
     let members = Members { era: 0, target: 4, source: 1 };
     let value = CopyState::accepted(Ballot { members, round: 1, proposer: 1 }, History::default());
     let absent = CopyState::default();

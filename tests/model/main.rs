@@ -96,7 +96,7 @@ fn walks() {
 /// Random walks detect each canary too.
 #[test]
 #[ignore = "slow"]
-fn walking_canaries() {
+fn random_walks_detect_every_canary() {
     for canary in canaries::all() {
         let (walked, violation) = walk_all(0, WALKS_LONG, &canary.wrong);
         let (_, found) = violation.unwrap_or_else(|| panic!("no walk met {}", canary.name));
@@ -157,7 +157,7 @@ fn purges() {
 
 #[test]
 #[ignore = "slow"]
-fn purging_canaries() {
+fn random_walks_detect_every_purge_canary() {
     for mistake in purging::Mistake::ALL {
         let found =
             (0..WALKS).find_map(|seed| Some((seed, purging::walk(seed, Some(mistake)).err()?)));

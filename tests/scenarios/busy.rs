@@ -64,7 +64,7 @@ fn stayed(before: &Drives, now: &Drives) -> Vec<bool> {
 
 #[test]
 #[ignore = "slow"]
-fn a_core_that_is_late_fences_no_drive() {
+fn a_stalled_core_fences_no_drive() {
     with_node(async |node| {
         let before = drives(node);
         // The node runs for only one short step each second.
@@ -80,7 +80,7 @@ fn a_core_that_is_late_fences_no_drive() {
 
 #[test]
 #[ignore = "slow"]
-fn drives_that_are_busy_together_stay() {
+fn drives_that_all_stall_at_once_are_not_fenced() {
     with_node(async |node| {
         let before = drives(node);
         (0..DRIVES).for_each(|position| disk(node, position).stall());
@@ -146,7 +146,7 @@ fn requests_in_flight_fail_when_a_hung_drive_is_fenced() {
 
 #[test]
 #[ignore = "slow"]
-fn a_drive_that_hangs_for_long_is_opened_anew() {
+fn a_drive_is_reopened_after_a_long_hang() {
     with_node(async |node| {
         let before = drives(node);
         disk(node, 2).stall();
@@ -162,7 +162,7 @@ fn a_drive_that_hangs_for_long_is_opened_anew() {
 /// The space of a deleted object with many parts is freed in bulk, not one part at a time.
 #[test]
 #[ignore = "slow"]
-fn the_room_of_many_parts_comes_back_soon() {
+fn the_space_of_a_deleted_object_with_many_parts_is_freed_quickly() {
     with_node(async |node| {
         node.upload("of many parts", PARTS, 100).await;
         let before = payload_bytes(node).await;
@@ -177,7 +177,7 @@ fn the_room_of_many_parts_comes_back_soon() {
 
 #[test]
 #[ignore = "slow"]
-fn full_drives_come_to_rest_and_are_made_whole_when_there_is_room() {
+fn healing_of_a_full_drive_stops_and_resumes_when_space_is_freed() {
     with_node(async |node| {
         let put = |number: usize| async move {
             let bytes = if number.is_multiple_of(3) { 200 << 10 } else { 1 << 10 };

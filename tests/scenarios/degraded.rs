@@ -142,7 +142,7 @@ fn the_schedule_of_the_comparison_survives_restarts() {
 }
 
 #[test]
-fn a_set_that_was_mostly_restored_answers_nothing_old() {
+fn a_set_with_most_drives_restored_from_snapshots_serves_no_stale_reads() {
     tell(1, Setting { nodes: 4, ..Setting::default() }, async |story: &ScriptedCluster| {
         story.pass(5 * SECOND).await;
         let snapshots: Vec<SimDisk> = (0..3).map(|at| snapshot_of(&disk_at(story, at))).collect();

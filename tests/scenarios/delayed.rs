@@ -115,17 +115,17 @@ fn overtaken_by_a_move(writes: bool) -> Option<Error> {
 }
 
 #[test]
-fn a_writer_does_not_take_the_end_of_a_seal_over() {
+fn a_conditional_put_overtaken_by_a_move_does_not_see_the_key_as_absent() {
     assert_eq!(overtaken_by_a_move(true), Some(Error::PreconditionFailed));
 }
 
 #[test]
-fn a_reader_does_not_take_the_end_of_a_seal_for_a_deletion() {
+fn a_get_overtaken_by_a_move_does_not_see_the_key_as_deleted() {
     assert_eq!(overtaken_by_a_move(false), None);
 }
 
 #[test]
-fn a_drive_that_is_full_of_outdated_shards_is_filled_again() {
+fn a_drive_that_is_full_of_outdated_shards_is_healed() {
     const BYTES: usize = 500_000;
     let setting = Setting { segments: 24, purge_pause: Some(SECOND), ..Setting::default() };
     tell(2, setting, async |story: &ScriptedCluster| {
@@ -184,7 +184,7 @@ impl Source for Slow<'_> {
 }
 
 #[test]
-fn a_body_may_outlast_turns_of_which_its_core_does_not_hear() {
+fn a_slow_upload_survives_generation_changes_that_its_core_has_missed() {
     let setting = Setting { cores: 2, purge_pause: Some(SECOND), ..Setting::default() };
     tell(3, setting, async |story: &ScriptedCluster| {
         story.pass(10 * SECOND).await;
@@ -252,7 +252,7 @@ impl Tamper for LeftBehind {
 /// Each payload has three of its four shards, and only two online drives have all shards that the
 /// record references.
 #[test]
-fn a_drive_that_was_left_behind_stands_in_for_one_that_goes() {
+fn a_write_succeeds_if_one_drive_missed_its_staging_and_another_fails() {
     const BYTES: usize = 300_000;
     for (parts, loses_drive) in [(None, true), (Some(1), true), (Some(2), false)] {
         let tamper = Rc::new(LeftBehind { loses_drive, ..LeftBehind::default() });

@@ -29,7 +29,7 @@ fn spoil(disks: &[SimDisk], blocks: &[Vec<u64>]) {
 /// corrupt data for a while.
 #[test]
 #[ignore = "slow"]
-fn wrong_reads_that_pass_lose_nothing() {
+fn transient_read_corruption_loses_no_data() {
     for seed in 0..10 {
         tell(seed, Setting::default(), async move |story: &ScriptedCluster| {
             story.put("object", MIB).await.expect("all is well");
@@ -108,7 +108,7 @@ fn an_index_that_rots_is_repaired_from_the_other_drives() {
 
 #[test]
 #[ignore = "slow"]
-fn of_two_damaged_drives_nothing_is_given_up() {
+fn two_drives_with_temporarily_corrupt_indexes_keep_their_votes_and_data() {
     tell(1, Setting::default(), async |story: &ScriptedCluster| {
         let (before, disks, blocks) = rot_indexes(story, 2).await;
         spoil(&disks, &blocks);
@@ -138,7 +138,7 @@ impl Tamper for Emptied {
 /// reappear.
 #[test]
 #[ignore = "slow"]
-fn what_was_lost_is_taken_back() {
+fn an_object_declared_lost_is_recovered_when_its_shards_reappear() {
     let emptied = Rc::new(Emptied::default());
     let setting =
         Setting { lost_after: 30 * SECOND, tamper: Some(emptied.clone()), ..Setting::default() };
@@ -170,7 +170,7 @@ fn what_was_lost_is_taken_back() {
 /// DeleteBucket races with a PUT, and two of four drives are offline while the bucket is reopened.
 #[test]
 #[ignore = "slow"]
-fn a_bucket_that_is_not_deleted_takes_writes() {
+fn a_bucket_accepts_writes_after_its_deletion_has_failed() {
     let mut kept = 0;
     for seed in 0..200 {
         let result = tell(seed, Setting::default(), async move |story: &ScriptedCluster| {
@@ -209,7 +209,7 @@ const MS: Duration = Duration::from_millis(1);
 /// orphans.
 #[test]
 #[ignore = "slow"]
-fn an_object_of_many_parts_follows_its_key() {
+fn an_object_of_many_parts_stays_readable_while_it_moves_to_another_set() {
     let ms = |from, to| from * MS..to * MS;
     // A decent hard disk.
     let latency = Latency {
@@ -249,7 +249,7 @@ fn an_object_of_many_parts_follows_its_key() {
 /// Each drive has a core of its own, and none of these serves a request while others change the map.
 #[test]
 #[ignore = "slow"]
-fn the_owners_of_a_divided_set_replace_drives_and_all_read_from_the_new_ones() {
+fn all_cores_read_from_replacement_drives_in_a_set_that_spans_several_cores() {
     const SIZES: [usize; 2] = [100, 300_000];
     for seed in 0..24 {
         tell(

@@ -74,7 +74,7 @@ fn write(seed: u64, drives: usize, slow_ppm: u32, earlier_writes: u32) -> bool {
 
 #[test]
 #[ignore = "slow"]
-fn a_write_that_two_turns_overtake_learns_its_outcome() {
+fn a_write_overtaken_by_two_generation_changes_learns_its_outcome() {
     for earlier_writes in 0..3 {
         for drives in [1, 2, 4] {
             assert!(write(0, drives, 1_000_000, earlier_writes), "it was not overtaken");

@@ -151,8 +151,8 @@ fn every_node_of_an_idle_cluster_notices_a_failed_drive() {
 
 /// Stored settings rely on this: they must take effect on all cores within 750 ms.
 #[test]
-fn a_write_ends_the_wait_of_every_core() {
-    check_seeds("a_write_ends_the_wait_of_every_core", scaled(4), |seed| {
+fn every_core_of_an_idle_cluster_notices_a_write_quickly() {
+    check_seeds("every_core_of_an_idle_cluster_notices_a_write_quickly", scaled(4), |seed| {
         tell(seed, setting(8), async |cluster| {
             let _monitors = Monitors::start(cluster).await;
             let (began, nodes) = (cluster.world.now(), cluster.shared.serving());

@@ -170,7 +170,7 @@ fn a_download_survives_an_overwrite_between_two_restarts() {
 }
 
 #[test]
-fn a_full_node_knows_the_downloads_once_it_is_ready() {
+fn a_download_survives_an_overwrite_right_after_a_full_node_becomes_ready() {
     download_across_restarts(true, async |cluster| {
         await_readiness(cluster, 2).await;
         overwrite(cluster).await;

@@ -155,13 +155,13 @@ fn a_move_frees_no_data_of_a_bucket_whose_record_cannot_be_decoded() {
 }
 
 #[test]
-fn a_move_leaves_no_key_of_such_a_bucket_behind() {
+fn a_move_includes_all_keys_of_a_bucket_whose_record_cannot_be_decoded() {
     rebalance_with_record(with_unknown_field, true);
     rebalance_with_record(garbage, true);
 }
 
 #[test]
-fn the_uploads_of_such_a_bucket_are_not_aborted() {
+fn the_sweep_keeps_the_uploads_of_a_bucket_whose_record_cannot_be_decoded() {
     for edit in [with_unknown_field, garbage] {
         tell(2, Setting::default(), async move |cluster| {
             let (key, uploads) = (Bytes::from("key"), cluster.store().uploads());
@@ -178,7 +178,7 @@ fn the_uploads_of_such_a_bucket_are_not_aborted() {
 }
 
 #[test]
-fn no_new_bucket_replaces_such_a_record() {
+fn a_new_bucket_does_not_replace_a_record_that_cannot_be_decoded() {
     tell(3, Setting::default(), async |cluster| {
         fill(cluster).await;
         let record = edit_record(cluster, with_unknown_field).await;
@@ -236,7 +236,7 @@ fn the_source_keeps_the_data_of_keys_that_a_restored_set_has_lost() {
 }
 
 #[test]
-fn writing_and_deleting_such_a_key_frees_its_data() {
+fn writing_and_deleting_a_key_that_a_restored_set_has_lost_frees_its_data() {
     tell(4, Setting { purge_pause: Some(600 * SECOND), ..growing() }, async |cluster| {
         move_keys_and_restore(cluster).await;
         let (_, failed) = move_data(cluster).await;

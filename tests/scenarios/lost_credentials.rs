@@ -72,7 +72,7 @@ fn run(is_upgraded: bool, body: impl AsyncFnOnce(&Store) + 'static) {
 }
 
 #[test]
-fn a_mistyped_password_costs_nothing() {
+fn starts_with_a_mistyped_root_password_lose_no_secret() {
     run(true, async |store| {
         let (right, hour) = (node(store, root(1, &[])), Duration::from_hours(1));
         let session = right.make_temporary(Holder::User("zoe"), hour, None).await.unwrap();
@@ -97,7 +97,7 @@ fn a_mistyped_password_costs_nothing() {
 }
 
 #[test]
-fn a_locked_key_outlasts_rotations_and_leads_to_its_retired_keys() {
+fn a_locked_key_survives_rotations_and_later_unlocks_its_retired_keys() {
     run(true, async |store| {
         let late = stored(store, "user/zoe").await;
         start(store, root(2, &[1])).await;

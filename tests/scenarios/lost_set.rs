@@ -196,7 +196,7 @@ fn old_drives_that_return_are_neither_used_nor_changed() {
 }
 
 #[test]
-fn nothing_is_given_up_until_every_drive_is_marked() {
+fn a_set_is_not_given_up_until_every_drive_is_marked() {
     tell(4, Setting { sets: 2, ..Setting::default() }, async |cluster| {
         fill(cluster).await;
         lose(cluster, 1);
@@ -212,7 +212,7 @@ fn nothing_is_given_up_until_every_drive_is_marked() {
 }
 
 #[test]
-fn nothing_is_given_up_if_the_remaining_sets_may_lack_records() {
+fn no_set_is_given_up_if_the_remaining_sets_may_lack_records() {
     tell(5, Setting { sets: 3, ..Setting::default() }, async |cluster| {
         fill(cluster).await;
         for set in 0..2 {

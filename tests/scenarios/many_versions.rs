@@ -179,7 +179,7 @@ async fn replicate(story: &ScriptedCluster, versions: u32) {
 
 #[test]
 #[ignore = "slow"]
-fn replicas_arrive() {
+fn storing_replicas_takes_linear_work() {
     let nothing = async |_: &ScriptedCluster, _: u32| ();
     assert_linear((100, 0), nothing, async |story: &ScriptedCluster, versions, ()| {
         replicate(story, versions).await;
@@ -239,7 +239,7 @@ pub(crate) fn replication_rules() -> replication::Rules {
 
 #[test]
 #[ignore = "slow"]
-fn pending_replication_is_found_and_noted_between_writes() {
+fn finding_and_recording_pending_replication_takes_linear_work() {
     let nothing = async |_: &ScriptedCluster, _: u32| ();
     assert_linear((100, 0), nothing, async |story: &ScriptedCluster, versions, ()| {
         let (store, key) = (story.store(), Bytes::from_static(b"key"));

@@ -72,7 +72,7 @@ fn outlasts_pauses(
 
 #[test]
 #[ignore = "slow"]
-fn a_put_waits_for_a_node_that_stands_still() {
+fn a_put_waits_for_a_paused_node() {
     for bytes in SIZES {
         outlasts_pauses(two_nodes, 1, async move |story: &ScriptedCluster| {
             story.put("key", bytes).await?;
@@ -83,7 +83,7 @@ fn a_put_waits_for_a_node_that_stands_still() {
 
 #[test]
 #[ignore = "slow"]
-fn versions_are_made_and_removed_meanwhile() {
+fn versions_are_created_and_deleted_while_a_node_is_paused() {
     outlasts_pauses(two_nodes, 1, async |story: &ScriptedCluster| {
         let (store, key) = (story.store(), Bytes::from_static(b"key"));
         if store.buckets().get(BUCKET).await.map_err(shown)?.versioning != Versioning::Enabled {
@@ -112,7 +112,7 @@ fn versions_are_made_and_removed_meanwhile() {
 /// The other drives are a write quorum for the record, but hold too few shards of its parts.
 #[test]
 #[ignore = "slow"]
-fn an_upload_of_low_parity_is_completed_meanwhile() {
+fn a_multipart_upload_with_low_parity_completes_while_a_node_is_paused() {
     let low_parity = |frames| Setting { drives: 8, parity: 1, ..four_nodes(frames) };
     outlasts_pauses(low_parity, 1, async |story: &ScriptedCluster| {
         story.upload("key", 1, SIZES[0]).await;
@@ -122,7 +122,7 @@ fn an_upload_of_low_parity_is_completed_meanwhile() {
 
 #[test]
 #[ignore = "slow"]
-fn a_bucket_is_made_and_deleted_meanwhile() {
+fn a_bucket_is_created_and_deleted_while_a_node_is_paused() {
     outlasts_pauses(four_nodes, 3, async |story: &ScriptedCluster| {
         story.store().buckets().create("other").await.map_err(shown)?;
         story.store().buckets().delete("other").await.map_err(shown)
@@ -131,7 +131,7 @@ fn a_bucket_is_made_and_deleted_meanwhile() {
 
 #[test]
 #[ignore = "slow"]
-fn a_node_that_stays_away_is_waited_for_some_seconds_and_only_where_it_is_needed() {
+fn a_put_waits_for_an_offline_node_only_briefly_and_only_if_its_quorum_needs_it() {
     let puts = |setting| {
         tell(1, setting, async |story: &ScriptedCluster| {
             while_still(story, (1, Duration::from_secs(60)), async || {
@@ -161,7 +161,7 @@ fn a_node_that_stays_away_is_waited_for_some_seconds_and_only_where_it_is_needed
 /// The payload connection is established shortly before or after the one for protocol steps.
 #[test]
 #[ignore = "slow"]
-fn the_first_put_after_a_start_is_taken() {
+fn the_first_put_after_a_start_succeeds() {
     for seed in 0..8 {
         tell(seed, two_nodes(true), async move |story: &ScriptedCluster| {
             for start in 0..10 {

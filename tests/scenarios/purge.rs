@@ -109,7 +109,7 @@ async fn begin_upload(story: &ScriptedCluster, key: &Bytes) -> (String, PartName
 
 #[test]
 #[ignore = "slow"]
-fn what_was_written_and_deleted_leaves_the_drives_as_they_were() {
+fn deleted_data_leaves_nothing_on_the_drives_after_the_purge() {
     for nodes in [1, 4] {
         tell(1, Setting { nodes, ..Setting::default() }, async |story: &ScriptedCluster| {
             story.pass(10 * SECOND).await;
@@ -228,7 +228,7 @@ fn deleted_parts_do_not_wait_for_the_scan_of_all_parts() {
 
 #[test]
 #[ignore = "slow"]
-fn a_key_that_begins_anew_keeps_its_null_version() {
+fn a_key_that_is_recreated_after_a_purge_keeps_its_null_version() {
     // Once while the earlier version keys still exist, and once after they are purged.
     for rounds in [1, 3] {
         tell(3, Setting::default(), async move |story: &ScriptedCluster| {
@@ -250,7 +250,7 @@ fn a_key_that_begins_anew_keeps_its_null_version() {
 
 #[test]
 #[ignore = "slow"]
-fn a_drive_that_was_replaced_brings_nothing_back() {
+fn a_drive_that_missed_a_purge_returns_without_restoring_purged_keys() {
     tell(4, hurried(), async |story: &ScriptedCluster| {
         for key in ["stays", "goes"] {
             story.put(key, 100).await.expect("it is written");
@@ -404,7 +404,7 @@ fn keys_that_have_moved_leave_nothing_on_either_set() {
 /// changing.
 #[test]
 #[ignore = "slow"]
-fn no_request_fails_for_a_new_map() {
+fn no_request_fails_while_the_set_map_keeps_changing() {
     for (seed, (nodes, drives)) in (0..).zip([(1, 4), (4, 4), (4, 8), (2, 6)]) {
         let setting =
             Setting { nodes, drives, purge_pause: Some(SECOND / 5), ..Setting::default() };

@@ -375,7 +375,7 @@ fn an_undecided_write_without_data_does_not_keep_a_move_open() {
 }
 
 #[test]
-fn a_set_that_has_its_share_purges_while_a_move_of_others_stays_open() {
+fn a_set_that_has_finished_its_move_purges_while_other_sets_still_move() {
     run(async |store| {
         put(store, BYTES).await;
         move_key(store).await;

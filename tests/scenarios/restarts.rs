@@ -163,7 +163,7 @@ fn a_put_survives_the_stop_of_a_node_that_has_as_many_drives_as_there_is_parity(
 /// as the first serves.
 #[test]
 #[ignore = "slow"]
-fn a_node_that_stops_in_order_waits_for_the_shards_that_are_being_written() {
+fn a_graceful_stop_waits_for_the_shards_that_are_being_written() {
     tell(6, Setting { drives: 8, ..four_nodes(true) }, async |story: &ScriptedCluster| {
         let (is_back, next_may_stop) = oneshot::channel();
         let is_back = Cell::new(Some(is_back));

@@ -163,7 +163,7 @@ fn a_tier_frees_the_data_of_keys_that_moved_and_were_deleted_before_a_sweep() {
 }
 
 #[test]
-fn a_set_is_older_than_a_move_until_the_operator_accepts_that() {
+fn a_set_restored_to_before_a_move_is_flagged_until_the_operator_accepts_it() {
     tell(4, growing(), async |cluster| {
         restart(cluster).await;
         let others = snapshot_added_set(cluster).await;

@@ -5,7 +5,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use basalt_store::BucketSetting;
 use basalt_cluster::runner::{Ownership, Runner};
 use basalt_cluster::workers::revocations;
 use basalt_engine::seam::{Clock, Spawn};
@@ -13,6 +12,7 @@ use basalt_engine::units::{BlockCount, DriveIndex};
 use basalt_iam::identity::{
     AccessKey, Holder, IamRecord, Identities, NamedPolicy, Rights, TemporaryCredentials, User,
 };
+use basalt_store::BucketSetting;
 use basalt_store::testing::{DRIVES, TestStore};
 use basalt_store::wrapping::WrappingKeys;
 use basalt_store::{Error, Store};
@@ -98,7 +98,12 @@ impl Core {
             iam.temporary(&session.access_key, &session.token).await.unwrap().is_some(),
             iam.read::<NamedPolicy>("readwrite").await.unwrap().is_none(),
             matches!(&parent.rights, Rights::Of(policies) if !policies.is_empty()),
-            self.store.buckets().cached_setting(BUCKET, BucketSetting::Policy).await.unwrap().is_some(),
+            self.store
+                .buckets()
+                .cached_setting(BUCKET, BucketSetting::Policy)
+                .await
+                .unwrap()
+                .is_some(),
         ]
     }
 

@@ -59,7 +59,7 @@ fn windows_in_memory_do_not_hide_an_overwrite() {
 }
 
 #[test]
-fn downloads_in_turn_keep_no_windows() {
+fn sequential_downloads_share_no_read_windows() {
     tell(1, Setting { admitted_bytes_max: 64 << 20, ..Setting::default() }, async |cluster| {
         cluster.put("key", BYTES).await.unwrap();
         for _ in 0..3 {
@@ -70,7 +70,7 @@ fn downloads_in_turn_keep_no_windows() {
 }
 
 #[test]
-fn one_task_ends_all_windows() {
+fn one_task_expires_all_shared_read_windows() {
     tell(1, Setting { admitted_bytes_max: 64 << 20, ..Setting::default() }, async |cluster| {
         cluster.upload("key", 2, BYTES).await;
         let expected = [body(1, BYTES), body(2, BYTES)].concat();

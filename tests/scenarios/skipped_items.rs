@@ -102,7 +102,7 @@ async fn uploads(story: &ScriptedCluster) -> Vec<Bytes> {
 }
 
 #[test]
-fn expiry_goes_on_and_returns_to_the_key() {
+fn expiry_skips_an_unreadable_key_and_retries_it_later() {
     in_both_ways(Growth::default(), async |story: &ScriptedCluster, corrupt: &Corrupt| {
         for number in 0..KEYS {
             story.put(&name(number), 100).await.expect("it is written");
@@ -128,7 +128,7 @@ fn expiry_goes_on_and_returns_to_the_key() {
 }
 
 #[test]
-fn the_sweep_of_uploads_goes_on_and_returns_to_the_upload() {
+fn the_upload_sweep_skips_an_unreadable_upload_and_retries_it_later() {
     for space in [Keyspace::Uploads, Keyspace::Parts] {
         in_both_ways(Growth::default(), async move |story: &ScriptedCluster, corrupt: &Corrupt| {
             let store = story.store();
@@ -153,7 +153,7 @@ fn the_sweep_of_uploads_goes_on_and_returns_to_the_upload() {
 }
 
 #[test]
-fn a_rebalance_goes_on_and_returns_to_the_key() {
+fn a_rebalance_skips_an_unreadable_key_and_retries_it_later() {
     let growth = Growth { sets: 1, after: 3600 * SECOND };
     in_both_ways(growth, async |story: &ScriptedCluster, corrupt: &Corrupt| {
         for number in 0..KEYS {
@@ -255,7 +255,7 @@ fn data_moves_and_failures_are_counted_while_keys_cannot_be_taken_over() {
 }
 
 #[test]
-fn replication_of_existing_versions_goes_on_and_returns_to_the_key() {
+fn replication_of_existing_versions_skips_an_unreadable_key_and_retries_it_later() {
     in_both_ways(Growth::default(), async |story: &ScriptedCluster, corrupt: &Corrupt| {
         let store = story.store();
         let buckets = store.buckets();

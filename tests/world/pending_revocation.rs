@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use basalt_store::BucketSetting;
 use basalt_engine::level::FeatureLevel;
 use basalt_engine::sim::Prng;
+use basalt_store::BucketSetting;
 use basalt_store::Error;
 
 use super::node_failure::{self, DETECTION};
@@ -41,7 +41,8 @@ pub fn run(seed: u64) -> Ran {
         cluster.recover().await;
         cluster.pass(DETECTION).await;
         for node in shared.serving() {
-            let policy = node.stores[0].buckets().cached_setting(BUCKET, BucketSetting::Policy).await;
+            let policy =
+                node.stores[0].buckets().cached_setting(BUCKET, BucketSetting::Policy).await;
             assert_eq!(policy, Ok(None), "on node {}", node.number);
         }
         cluster.ran(1)

@@ -9,13 +9,13 @@ use std::cell::{Cell, RefCell};
 use std::pin::pin;
 use std::time::Duration;
 
-use basalt_store::BucketSetting;
 use basalt_cluster::workers::rebalance::moved::RebalanceTotals;
 use basalt_engine::level::FeatureLevel;
 use basalt_engine::record::RetentionMode;
 use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::sim::Prng;
 use basalt_engine::units::SetIndex;
+use basalt_store::BucketSetting;
 use basalt_store::version::VersionName;
 use basalt_store::{Lock, Period, Result, Store, Versioning};
 use bytes::Bytes;
@@ -98,7 +98,9 @@ impl Switch {
     async fn observe(self, store: Store, key: String) -> Result<bool> {
         let put = || put_on(&store, self.bucket(), &key, OBJECT_BYTES);
         Ok(match self {
-            Self::Policy => store.buckets().cached_setting(BUCKET, BucketSetting::Policy).await?.is_some(),
+            Self::Policy => {
+                store.buckets().cached_setting(BUCKET, BucketSetting::Policy).await?.is_some()
+            }
             Self::Versioning => put().await?.name.is_some_and(|name| name != VersionName::Null),
             Self::Retention => {
                 let version = put().await?.name;

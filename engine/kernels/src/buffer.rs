@@ -465,7 +465,7 @@ mod tests {
     }
 
     #[test]
-    fn buffers_of_an_arena_are_aligned_apart_and_come_back() {
+    fn arena_buffers_are_aligned_do_not_overlap_and_return_when_dropped() {
         let arena = arena(1);
         let mut first = arena.take(BlockCount(257)).expect("room");
         let mut second = arena.take(BlockCount(257)).expect("room");
@@ -481,7 +481,7 @@ mod tests {
     }
 
     #[test]
-    fn who_waits_is_served_in_order_when_another_thread_gives_back() {
+    fn waiters_are_served_in_order_when_another_thread_frees_a_buffer() {
         let rings = Arc::new(AtomicU32::new(0));
         let counted = Arc::clone(&rings);
         let arena = Arena::map(1, move || {
@@ -507,7 +507,7 @@ mod tests {
     }
 
     #[test]
-    fn one_who_gives_up_does_not_hold_the_line() {
+    fn a_cancelled_waiter_does_not_block_the_next() {
         let arena = arena(1);
         let whole = arena.take(Arena::BUFFER_MAX).expect("room");
         let mut first = Box::pin(arena.take_or_wait(Arena::BUFFER_MAX));

@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn a_block_in_another_place_is_found() {
+    fn a_misplaced_block_fails_verification() {
         let blocks = vec![0u8; 2 * BLOCK_BYTES];
         let mut buffer = Buffer::zeroed(BlockCount(3));
         seal_run(&mut buffer, PAYLOAD, 3, 0);

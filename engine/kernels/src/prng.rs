@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn draws_stay_in_their_range_and_reach_all_of_it() {
+    fn random_values_stay_in_their_range_and_are_uniform() {
         let mut prng = Prng::new(1);
         let mut seen = [0u32; 7];
         for _ in 0..7000 {

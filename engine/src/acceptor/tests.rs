@@ -47,7 +47,7 @@ fn certificate(slot: Slot, operation: u128) -> Certificate {
 }
 
 #[test]
-fn the_first_at_ballot_0_wins_the_drive() {
+fn only_the_first_record_at_ballot_0_is_accepted() {
     let mut key = KeyState::default();
     assert_eq!(key.accept(ONE, Ballot::FAST, None, &data(1)), Ok(()));
     assert_eq!(key.accept(ONE, Ballot::FAST, None, &data(1)), Ok(()));
@@ -78,7 +78,7 @@ fn a_certified_slot_refuses_and_names_its_record() {
 }
 
 #[test]
-fn a_base_teaches_what_was_decided() {
+fn a_base_certifies_the_previous_slot_only_if_its_operation_matches() {
     let mut key = KeyState::default();
     key.accept(ONE, Ballot::FAST, None, &data(1)).expect("accepted");
     let base = Some(certificate(ONE, 1));
@@ -93,7 +93,7 @@ fn a_base_teaches_what_was_decided() {
 }
 
 #[test]
-fn learning_replaces_a_loser_and_never_goes_back() {
+fn learning_replaces_a_losing_record_and_never_moves_the_head_back() {
     let mut key = KeyState::default();
     let base = Some(certificate(ONE, 1));
     key.accept(ONE.next(), Ballot::FAST, base, &data(3)).expect("accepted");
@@ -109,7 +109,7 @@ fn learning_replaces_a_loser_and_never_goes_back() {
 }
 
 #[test]
-fn only_a_bare_certified_tombstone_is_passed_over_by_listings() {
+fn listings_skip_a_tombstone_only_if_it_is_certified_and_has_no_successor() {
     let mut key = KeyState::default();
     assert!(!key.may_be_live(false, false));
     key.accept(ONE, Ballot::FAST, None, &record(1, Kind::Tombstone)).expect("accepted");
@@ -121,7 +121,7 @@ fn only_a_bare_certified_tombstone_is_passed_over_by_listings() {
 }
 
 #[test]
-fn a_promise_that_nothing_followed_is_no_work() {
+fn a_promise_without_an_accept_leaves_the_key_settled() {
     let mut key = KeyState::default();
     key.prepare(ONE, ballot(1), None).expect("promised");
     assert!(key.is_settled() && !key.may_be_live(false, false));
@@ -133,7 +133,7 @@ fn a_promise_that_nothing_followed_is_no_work() {
 }
 
 #[test]
-fn a_slot_comes_only_after_the_one_that_its_base_names() {
+fn a_slot_is_refused_unless_its_base_names_its_predecessor() {
     let mut key = KeyState::default();
     let refused = Err(Refusal::BaseUnknown);
     let skipping = Some(certificate(ONE, 1));
@@ -146,7 +146,7 @@ fn a_slot_comes_only_after_the_one_that_its_base_names() {
 }
 
 #[test]
-fn what_is_superseded_is_kept_until_the_head_is_settled_two_records_at_most() {
+fn at_most_two_superseded_records_are_kept_until_the_head_is_settled() {
     let mut key = KeyState::default();
     learn(&mut key, ONE, &data(1));
     key.certify(certificate(ONE, 1), true);
@@ -169,7 +169,7 @@ fn what_is_superseded_is_kept_until_the_head_is_settled_two_records_at_most() {
 }
 
 #[test]
-fn what_a_lost_record_supersedes_stays_until_the_next_write_is_settled() {
+fn a_lost_record_keeps_the_last_settled_one_until_the_next_write() {
     let mut key = KeyState::default();
     learn(&mut key, ONE, &data(1));
     key.certify(certificate(ONE, 1), true);
@@ -185,7 +185,7 @@ fn what_a_lost_record_supersedes_stays_until_the_next_write_is_settled() {
 }
 
 #[test]
-fn one_ballot_has_one_record() {
+fn a_second_record_at_the_same_ballot_is_refused() {
     let mut key = KeyState::default();
     key.accept(ONE, ballot(1), None, &data(1)).expect("accepted");
     assert_eq!(key.accept(ONE, ballot(1), None, &data(2)), Err(Refusal::Taken));
@@ -193,7 +193,7 @@ fn one_ballot_has_one_record() {
 }
 
 #[test]
-fn abandoning_forgets_only_below_the_ballot() {
+fn abandoning_drops_only_records_accepted_below_the_ballot() {
     let mut key = KeyState::default();
     key.accept(ONE, Ballot::FAST, None, &data(1)).expect("accepted");
     assert!(!key.abandon(ONE, ballot(1)), "nothing was promised");
@@ -205,7 +205,7 @@ fn abandoning_forgets_only_below_the_ballot() {
 }
 
 #[test]
-fn state_comes_back_as_it_was_and_other_bytes_are_refused() {
+fn key_state_round_trips_and_truncated_bytes_never_decode_in_full() {
     let mut key = KeyState::default();
     key.accept(ONE, Ballot::FAST, None, &data(1)).expect("accepted");
     key.certify(certificate(ONE, 1), false);
@@ -223,7 +223,7 @@ fn state_comes_back_as_it_was_and_other_bytes_are_refused() {
 
 /// Each harm breaks one rule, in a state with a settled record and one above it that is accepted.
 #[test]
-fn a_broken_rule_is_named_and_a_state_that_breaks_one_is_not_read() {
+fn violated_invariants_are_named_and_invalid_states_do_not_decode() {
     let mut sound = KeyState::default();
     learn(&mut sound, ONE, &data(1));
     sound.certify(certificate(ONE, 1), true);

@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn a_manifest_says_what_was_put_into_it() {
+    fn a_manifest_round_trips_and_a_truncated_one_is_refused() {
         let manifest = Manifest { checkpoint: 5, runs: vec![run(3, &[1, 2]), run(5, &[])] };
         let body = manifest.encode().expect("it is short");
         assert_eq!(Manifest::decode(&body), Ok(manifest));

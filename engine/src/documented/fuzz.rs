@@ -60,7 +60,7 @@ fn body_of(name: &str) -> Vec<u8> {
 }
 
 #[test]
-fn decoders_take_any_bytes() {
+fn decoders_do_not_panic_on_corrupted_input() {
     let (bucket, mut index) = (key().bucket(), index());
     let (mut rows, mut whole) = (leaf::Writer::default(), BytesMut::new());
     assert!(index.freeze().rows().all(|row| rows.push(row, usize::MAX)));
@@ -121,7 +121,7 @@ fn decoders_take_any_bytes() {
         (entry_of("map"), &any_entry),
     ];
     assert!(targets.iter().all(|(good, takes)| takes(good)));
-    check_seeds("decoders_take_any_bytes", 10, |seed| {
+    check_seeds("decoders_do_not_panic_on_corrupted_input", 10, |seed| {
         let mut prng = Prng::new(seed);
         let taken = targets.iter().cycle().take(INPUTS).filter(|(good, takes)| {
             let mut bytes = good.clone();

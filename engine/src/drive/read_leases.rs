@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_payload_is_wanted_for_one_turn_at_least_and_two_at_most() {
+    fn a_read_lease_lasts_between_one_and_two_periods() {
         let mut readers = Readers::default();
         let (payload, second) = (PayloadId(7), Duration::from_secs(1));
         let at = |seconds: u32| Moment(0).plus(second * seconds);

@@ -480,7 +480,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_come_back_as_they_were() {
+    fn entries_round_trip() {
         let bytes = encoded(&entries());
         let mut rest = &bytes[..];
         for entry in entries() {

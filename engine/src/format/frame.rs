@@ -190,7 +190,7 @@ mod tests {
     const OWNER: FrameOwner = FrameOwner { drive: DriveId(7), salt: 0xfeed, has_parity: false };
 
     #[test]
-    fn a_frame_is_found_only_where_and_as_it_was_written() {
+    fn a_frame_decodes_only_unchanged_and_with_its_owner_kind_and_position() {
         let body = vec![0xa5; 5000];
         let at = BlockIndex(12);
         let parts = [&body[..10], &body[10..]];

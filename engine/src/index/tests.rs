@@ -102,7 +102,7 @@ fn payloads_in(index: &Index, table: Table) -> Vec<u128> {
 }
 
 #[test]
-fn a_decided_record_takes_its_payload_along_when_it_is_superseded() {
+fn a_payload_is_freed_once_the_record_that_supersedes_it_is_settled() {
     let (mut index, key) = (index(), key("k"));
     hold(&mut index, 7, &key);
     assert_eq!(orphans(&index), [7], "staged, and named by nothing yet");
@@ -115,7 +115,7 @@ fn a_decided_record_takes_its_payload_along_when_it_is_superseded() {
 }
 
 #[test]
-fn the_payload_of_a_loser_becomes_an_orphan() {
+fn the_payload_of_a_losing_record_becomes_an_orphan() {
     let (mut index, key) = (index(), key("k"));
     hold(&mut index, 7, &key);
     let loser = record(Kind::Data, 1, &[7], 0);
@@ -141,7 +141,7 @@ fn a_payload_stays_while_any_record_names_it() {
 }
 
 #[test]
-fn a_relocated_payload_that_nothing_names_is_no_orphan() {
+fn an_unreferenced_relocated_payload_is_not_an_orphan() {
     let (mut index, part) = (index(), key("part"));
     hold(&mut index, 7, &part);
     learn(&mut index, &part, ONE, &record(Kind::Data, 1, &[7], 0));
@@ -152,7 +152,7 @@ fn a_relocated_payload_that_nothing_names_is_no_orphan() {
 }
 
 #[test]
-fn what_is_staged_before_its_part_is_relocated_is_no_orphan_afterwards() {
+fn a_payload_staged_before_its_part_is_relocated_is_not_an_orphan() {
     let (mut index, part) = (index(), key("part"));
     hold(&mut index, 7, &part);
     // The drive has missed the record in between.
@@ -178,7 +178,7 @@ fn a_healed_part_stays_linked_to_its_manifest_after_a_metadata_update() {
 }
 
 #[test]
-fn only_shards_of_this_drive_count() {
+fn has_shards_considers_only_the_shards_assigned_to_this_drive() {
     let (mut index, key) = (index(), key("k"));
     learn(&mut index, &key, ONE, &record(Kind::Data, 1, &[7], 5));
     assert!(index.digest(&key).0.slots[0].has_shards, "none is asked of this drive");
@@ -190,7 +190,7 @@ fn only_shards_of_this_drive_count() {
 }
 
 #[test]
-fn what_is_read_back_frees_nothing_by_itself() {
+fn replaying_a_key_state_does_not_free_payloads() {
     let (mut index, key) = (index(), key("k"));
     hold(&mut index, 7, &key);
     learn(&mut index, &key, ONE, &record(Kind::Data, 1, &[7], 0));
@@ -213,7 +213,7 @@ fn with_lineage(record: &Record, keeps_predecessor: bool) -> Record {
 }
 
 #[test]
-fn a_version_that_is_kept_is_not_freed_where_its_archive_is_not_known() {
+fn a_noncurrent_version_is_not_freed_while_its_version_key_is_unknown() {
     let (first, key) = (record(Kind::Data, 1, &[7], 0), key("k"));
     let (second, third) = (record(Kind::Data, 2, &[8], 0), record(Kind::Data, 3, &[9], 0));
     let two = ONE.next();
@@ -246,7 +246,7 @@ fn a_version_that_is_kept_is_not_freed_where_its_archive_is_not_known() {
 }
 
 #[test]
-fn a_version_that_is_skipped_over_keeps_what_its_record_kept() {
+fn a_version_stays_if_its_successor_kept_it_and_was_superseded_before_settling() {
     let (mut index, key) = (index(), key("k"));
     let (two, three) = (ONE.next(), ONE.next().next());
     hold(&mut index, 7, &key);
@@ -261,7 +261,7 @@ fn a_version_that_is_skipped_over_keeps_what_its_record_kept() {
 
 #[test]
 #[should_panic(expected = "a record names it")]
-fn what_a_record_names_is_not_freed() {
+fn freeing_a_referenced_payload_panics() {
     let (mut index, key) = (index(), key("k"));
     hold(&mut index, 7, &key);
     learn(&mut index, &key, ONE, &record(Kind::Data, 1, &[7], 0));
@@ -270,7 +270,7 @@ fn what_a_record_names_is_not_freed() {
 
 #[test]
 #[should_panic(expected = "the head moved to an earlier slot")]
-fn a_key_does_not_go_back() {
+fn moving_the_state_of_a_key_backwards_panics() {
     let (mut index, key) = (index(), key("k"));
     learn(&mut index, &key, ONE, &record(Kind::Data, 1, &[], 0));
     index.update(&key, |state| *state = KeyState::default());
@@ -278,7 +278,7 @@ fn a_key_does_not_go_back() {
 
 #[test]
 #[should_panic(expected = "packed as something else")]
-fn a_payload_is_packed_as_what_it_was() {
+fn repacking_a_payload_with_other_content_panics() {
     let (mut index, key) = (index(), key("k"));
     hold(&mut index, 7, &key);
     let at = BlockIndex(9);
@@ -288,7 +288,7 @@ fn a_payload_is_packed_as_what_it_was() {
 }
 
 #[test]
-fn versions_count_where_they_are() {
+fn usage_counts_objects_versions_and_delete_markers_but_not_parts() {
     let mut index = index();
     let usage = |index: &Index| index.counts.usages_after(None).map(|(_, usage)| usage).next();
     let (object, bucket) = (key("k"), Incarnation(1));
@@ -316,7 +316,7 @@ fn tables(index: &Index) -> Vec<Table> {
 }
 
 #[test]
-fn a_key_is_found_by_what_is_left_to_do_and_leaves_nothing_behind() {
+fn a_key_is_indexed_by_its_pending_work_and_a_purge_removes_all_its_rows() {
     let (mut index, key) = (index(), key("k"));
     let mut pending = fields(Kind::Data, 1);
     pending.extension.pending = crate::record::PendingFlags::EXPIRY;
@@ -368,7 +368,7 @@ fn place(index: &mut Index, payload: u128, offset: u16) {
 }
 
 #[test]
-fn an_audit_finds_what_does_not_agree() {
+fn an_audit_finds_inconsistencies_in_the_index() {
     let finding = |harm: fn(&mut Index)| {
         let mut index = index();
         place(&mut index, 7, 0);

@@ -54,7 +54,7 @@ async fn lives(storage: &SimStorage, from: Boundary) -> (Vec<u64>, ReplayReport)
 }
 
 #[test]
-fn what_comes_while_a_write_is_in_flight_shares_the_next_batch() {
+fn entries_appended_during_a_write_share_the_next_batch() {
     with_journal(|journal, storage| async move {
         append(&journal, 1, 10);
         // Lets the first write begin.
@@ -70,7 +70,7 @@ fn what_comes_while_a_write_is_in_flight_shares_the_next_batch() {
 }
 
 #[test]
-fn the_ring_wraps_and_takes_no_more_than_fits() {
+fn the_journal_wraps_around_and_never_exceeds_its_region() {
     with_journal(|journal, storage| async move {
         let mut boundary = START;
         let mut kept = Vec::new();
@@ -92,7 +92,7 @@ fn the_ring_wraps_and_takes_no_more_than_fits() {
 }
 
 #[test]
-fn room_that_was_reserved_and_not_used_comes_back() {
+fn unused_reservations_are_released() {
     with_journal(|journal, _| async move {
         let reserve = || journal.try_reserve(1, 16_000).expect("the journal is well");
         let mut held = Vec::new();
@@ -109,7 +109,7 @@ fn room_that_was_reserved_and_not_used_comes_back() {
 }
 
 #[test]
-fn who_waits_for_room_waits_with_no_more_than_the_journal_holds() {
+fn the_queue_for_space_is_limited_to_the_size_of_the_journal() {
     with_journal(|journal, _| async move {
         let stand = || journal.queue_for_space(1, 16_000);
         let waiting: Vec<_> = std::iter::from_fn(|| stand().ok()).collect();

@@ -34,14 +34,14 @@ fn sample() -> Fields {
 }
 
 #[test]
-fn a_record_says_what_was_put_into_it() {
+fn a_record_round_trips() {
     let record = Record::encode(&sample());
     let again = Record::decode(record.bytes().clone()).expect("decodes");
     assert_eq!(again.fields(), sample());
 }
 
 #[test]
-fn a_lineage_comes_back_and_moves_nothing() {
+fn a_lineage_round_trips_and_leaves_the_other_fields_unchanged() {
     let origin = Some(Slot { generation: 1, sequence: 7 });
     for bits in 0..16 {
         let has = |bit: u8| bits & bit != 0;
@@ -128,7 +128,7 @@ fn extensions() -> impl Iterator<Item = RecordExtension> {
 }
 
 #[test]
-fn an_annex_comes_back_and_moves_nothing() {
+fn an_extension_round_trips_and_moves_no_other_field() {
     let plain = Record::encode(&sample());
     for (number, extension) in extensions().enumerate() {
         let fields = Fields { extension, ..sample() };
@@ -143,7 +143,7 @@ fn an_annex_comes_back_and_moves_nothing() {
 }
 
 #[test]
-fn no_bit_of_a_record_is_passed_over() {
+fn the_decoder_ignores_no_bit_of_a_record() {
     for extension in extensions() {
         let record = Record::encode(&Fields { extension, ..sample() });
         for bit in 0..record.bytes().len() * 8 {
@@ -157,7 +157,7 @@ fn no_bit_of_a_record_is_passed_over() {
 }
 
 #[test]
-fn what_a_later_release_may_say_is_refused() {
+fn values_reserved_for_later_releases_are_refused() {
     let extension = RecordExtension { pending: PendingFlags::EVENT, ..RecordExtension::default() };
     let record = Record::encode(&Fields { extension, ..sample() });
     for (at, later, what) in [

@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_core_keeps_what_it_accepts_while_it_has_its_share() {
+    fn a_core_keeps_the_connections_it_accepts_unless_it_exceeds_its_share() {
         let open = [17, 16, 16, 20];
         assert_eq!(choose(0, SLACK, |core| open[core], 4), 0);
         assert_eq!(choose(3, SLACK, |core| open[core], 4), 1);
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_goes_to_the_core_of_its_queue_until_that_has_twice_the_fewest() {
+    fn a_connection_goes_to_its_receive_queues_core_up_to_twice_the_lowest_load() {
         let (balancer, _) = ConnectionBalancer::<()>::new(3, 1, &[], &[(7, 1)].into());
         for (loads, cpu, expected) in [
             ([10, 20, 10], 7, 1),

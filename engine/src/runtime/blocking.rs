@@ -114,7 +114,7 @@ mod tests {
 
     /// Were it made on the core, this test would not end.
     #[test]
-    fn a_call_that_hangs_holds_up_no_core() {
+    fn a_hung_blocking_call_does_not_block_the_core() {
         on_one_core(|runtime| async move {
             let (release, released) = channel();
             let mut hanging = Box::pin(runtime.spawn_blocking(move || released.recv()));

@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_cross_over_and_replies_come_back_in_order() {
+    fn messages_between_two_cores_arrive_in_order() {
         const COUNT: u64 = 20_000;
         let (outbox, receivers) = outbox::<u64>(2, 64);
         let receivers = one_for_each_core(receivers);
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn threads_that_are_no_cores_post_and_panics_cost_one_message() {
+    fn non_core_threads_can_post_and_a_panic_loses_only_one_message() {
         let (outbox, receivers) = outbox::<u64>(1, 16);
         let receivers = one_for_each_core(receivers);
         let sum = Arc::new(AtomicU64::new(0));

@@ -165,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_first_ring_of_a_sleep_costs_a_write() {
+    fn ringing_a_sleeping_core_repeatedly_costs_one_write() {
         let doorbell = Doorbell::new().unwrap();
         doorbell.ring();
         assert!(!doorbell.begin_sleep(), "the ring would be lost");

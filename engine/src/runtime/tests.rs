@@ -203,7 +203,7 @@ fn thread_time() -> Duration {
 
 /// Two tasks that never wait for anything else share the core with a third that waits for I/O.
 #[test]
-fn a_sleep_of_nothing_lets_io_in() {
+fn a_zero_length_sleep_does_not_starve_io() {
     // Starved I/O would leave the tasks spinning. That shows in CPU time, which unlike wall time
     // does not depend on the machine's load.
     let (_reserved, address) = reserve_port();

@@ -17,7 +17,7 @@ fn here<T>(room: Result<AllocationResult<T>>) -> T {
 }
 
 #[test]
-fn extents_follow_each_other_and_streams_keep_apart() {
+fn extents_of_a_stream_are_adjacent_and_streams_use_separate_segments() {
     let mut segments = segments(4, 4);
     let one = here(segments.allocate(Stream::Packed, BlockCount(10), NO_RESERVE, 0));
     let two = here(segments.allocate(Stream::Index, BlockCount(10), NO_RESERVE, 0));
@@ -26,7 +26,7 @@ fn extents_follow_each_other_and_streams_keep_apart() {
 }
 
 #[test]
-fn a_long_shard_is_cut_between_runs() {
+fn a_long_shard_is_split_at_run_boundaries() {
     let mut segments = segments(4, 4);
     here(segments.allocate_runs(9, NO_RESERVE, 0));
     let extents = here(segments.allocate_runs(600, NO_RESERVE, 0));
@@ -36,7 +36,7 @@ fn a_long_shard_is_cut_between_runs() {
 }
 
 #[test]
-fn a_segment_is_reused_only_when_all_is_over() {
+fn a_segment_is_reused_only_after_its_release_is_durable_and_it_is_unpinned() {
     let mut segments = segments(1, 1);
     let first = here(segments.allocate_runs(500, NO_RESERVE, 0));
     assert_eq!(segments.allocate_runs(500, NO_RESERVE, 0), Ok(AllocationResult::Full));
@@ -51,7 +51,7 @@ fn a_segment_is_reused_only_when_all_is_over() {
 }
 
 #[test]
-fn growth_is_asked_for_and_the_reserve_is_kept() {
+fn allocation_requests_growth_and_keeps_the_reserve() {
     let mut segments = segments(1, 3);
     here(segments.allocate_runs(590, NO_RESERVE, 0));
     assert_eq!(segments.allocate_runs(100, NO_RESERVE, 0), Ok(AllocationResult::Grow));
@@ -68,7 +68,7 @@ fn rebuild(segments: &mut Segments, spans: &[(u64, u64)]) -> Result<()> {
 }
 
 #[test]
-fn a_rebuilt_drive_goes_on_behind_what_is_live_and_finds_what_is_in_no_segment() {
+fn a_rebuild_allocates_after_live_data_and_rejects_data_outside_a_segment() {
     let byte = |block: u64| block * BLOCK_BYTES as u64;
     let mut first = segments(3, 3);
     rebuild(&mut first, &[(byte(710), byte(1)), (byte(100) + 5, 10)]).expect("sound");
@@ -112,7 +112,7 @@ fn a_hole_is_reused_only_after_its_release_is_durable_and_its_readers_are_done()
 }
 
 #[test]
-fn a_survey_counts_only_if_it_accounts_for_every_live_byte() {
+fn a_scan_for_holes_is_used_only_if_it_accounts_for_every_live_byte() {
     let byte = |block: u64| block * BLOCK_BYTES as u64;
     let (first, last) = ((byte(100), 10), (byte(699) + 5, 10));
     let hole = Extent { start: BlockIndex(101), length: BlockCount(598) };

@@ -154,7 +154,9 @@ fn seeds(count: u64) -> Range<u64> {
 
 #[expect(clippy::print_stderr, reason = "a test tells its reader how to run it again")]
 fn report(name: &str, seed: u64) {
-    eprintln!("seed {seed} fails; again: BASALT_SEED={seed} cargo test {name} -- --include-ignored");
+    eprintln!(
+        "seed {seed} fails; again: BASALT_SEED={seed} cargo test {name} -- --include-ignored"
+    );
 }
 
 #[cfg(test)]

@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn the_far_copy_counts_only_if_nothing_contradicts_it() {
+    fn the_far_copy_is_used_only_if_no_other_copy_contradicts_it() {
         let chosen = |contents, far: &[Superblock]| with_far(contents, far).chosen().cloned();
         assert_eq!(chosen([None; 4], &[sample(5)]), Some(sample(5)));
         assert_eq!(chosen([Some(6), None, None, None], &[sample(5)]), Some(sample(5)));
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_content_with_two_copies_counts() {
+    fn the_newest_superblock_with_two_copies_is_chosen() {
         let chosen = |contents| copies(contents).chosen().map(|chosen| chosen.sequence);
         assert_eq!(chosen([Some(2), Some(2), Some(1), Some(1)]), Some(2));
         assert_eq!(chosen([Some(2), None, Some(1), Some(1)]), Some(1));
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn one_copy_may_be_missing_of_a_drive_in_use() {
+    fn a_drive_in_use_may_lack_one_superblock_copy() {
         assert!(copies([Some(2), Some(2), Some(1), Some(1)]).are_of(DriveId(1)));
         assert!(copies([Some(2), None, Some(1), Some(1)]).are_of(DriveId(1)));
         assert!(!copies([None, None, Some(1), Some(1)]).are_of(DriveId(1)));

@@ -160,7 +160,7 @@ mod tests {
 
     /// Names of few letters begin alike, and end where others go on with zeros.
     #[test]
-    fn rows_come_and_go_as_in_an_ordered_map() {
+    fn a_memtable_behaves_like_an_ordered_map() {
         let (mut memtable, mut model) = (Memtable::default(), BTreeMap::new());
         let mut prng = Prng::new(1);
         let mut below = |end| prng.index(end);

@@ -231,13 +231,13 @@ fn a_tree_answers_as_an_ordered_map() {
 }
 
 #[test]
-fn a_story_is_shrunk_to_what_makes_it_fail() {
+fn a_failing_sequence_is_shrunk_to_the_steps_that_cause_the_failure() {
     let fails = |story: &[u32]| story.contains(&17) && story.contains(&700);
     assert_eq!(shrunk((0..1000).collect(), fails), [17, 700]);
 }
 
 #[test]
-fn runs_stay_few_and_rows_are_written_and_read_seldom() {
+fn run_count_and_read_and_write_amplification_stay_low() {
     let (mut world, mut prng) = (World::new(), Prng::new(1));
     let mut any = || Table::Keys.subject(&prng.next_u64().to_le_bytes());
     // Room for filters and guides, and a twentieth of the leaves.
@@ -260,7 +260,7 @@ fn runs_stay_few_and_rows_are_written_and_read_seldom() {
 }
 
 #[test]
-fn a_little_garbage_goes_when_scans_pass_over_it_again_and_again() {
+fn a_few_deleted_rows_are_merged_away_after_repeated_scans() {
     let mut world = World::new();
     let subjects =
         |table: Table, count: u16| (0..count).map(move |at| table.subject(&at.to_be_bytes()));
@@ -280,7 +280,7 @@ fn a_little_garbage_goes_when_scans_pass_over_it_again_and_again() {
 }
 
 #[test]
-fn much_garbage_is_passed_over_once_and_hides_nothing_that_is_set_within_it() {
+fn a_large_deleted_range_is_scanned_once_and_hides_no_new_rows() {
     let mut world = World::new();
     let subject = |at: u16| Table::Spent.subject(&at.to_be_bytes());
     for value in [Some(vec![7]), None] {
@@ -305,7 +305,7 @@ fn much_garbage_is_passed_over_once_and_hides_nothing_that_is_set_within_it() {
 }
 
 #[test]
-fn the_first_scan_leaps_over_what_was_deleted_also_after_a_restart() {
+fn the_first_scan_skips_deleted_rows_even_after_a_restart() {
     const ROWS: u32 = 200_000;
     let mut world = World::new();
     let subject = |at: u32| Table::Keys.subject(&at.to_be_bytes());
@@ -331,8 +331,8 @@ fn the_first_scan_leaps_over_what_was_deleted_also_after_a_restart() {
 /// Whole ranges come and go, and single rows within them, also between two goes of a scan.
 #[test]
 #[ignore = "slow"]
-fn no_leap_passes_a_row_that_has_a_value() {
-    check_seeds("no_leap_passes_a_row_that_has_a_value", 4, |seed| {
+fn skipping_deleted_rows_never_skips_a_live_row() {
+    check_seeds("skipping_deleted_rows_never_skips_a_live_row", 4, |seed| {
         let (mut world, mut prng) = (World::new(), Prng::new(seed));
         let mut scan = Scan::of(&[Table::Keys], &[]).skipping_deleted();
         let mut reached = Table::Keys.subject(&[]);

@@ -251,7 +251,7 @@ fn a_drive_of_an_earlier_release_gets_its_redundancy_when_it_opens() {
 }
 
 #[test]
-fn the_upgrade_may_be_cut_anywhere() {
+fn the_upgrade_survives_a_power_cut_at_any_point() {
     let disk = of_earlier_release();
     disk.record();
     opened(&disk, async |drive, runtime| {

@@ -158,7 +158,7 @@ fn run(failing: Range<u64>) -> u64 {
 
 #[test]
 #[ignore = "slow"]
-fn whichever_call_fails_nothing_is_lost() {
+fn no_data_is_lost_when_any_storage_call_fails() {
     let calls = run(0..0);
     assert!(calls > 300, "{calls} calls");
     for (first, count) in (0..calls).flat_map(|first| [1, 3, 1 << 40].map(|count| (first, count))) {

@@ -144,7 +144,7 @@ fn overwrites_at_nine_tenths_of_the_capacity_succeed_across_kills() {
 
 #[test]
 #[ignore = "slow"]
-fn a_full_drive_takes_again_what_was_deleted_however_it_is_scattered() {
+fn a_full_drive_reuses_deleted_space_however_fragmented() {
     for (before, after) in [(&SMALL, &SMALL), (&SMALL, &LARGE), (&LARGE, &SMALL)] {
         let disk = disk(1);
         with_drive(&disk, 2, move |drive, _| async move {

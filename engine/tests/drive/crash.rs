@@ -255,38 +255,38 @@ fn check_cut(
 
 #[test]
 #[ignore = "slow"]
-fn power_cuts_lose_nothing_of_small_objects() {
+fn power_cuts_lose_no_small_objects() {
     let mix = Mix { copies: 16, smalls: 6, runs: 0, ..EVERYTHING };
-    cut_everywhere("power_cuts_lose_nothing_of_small_objects", mix);
+    cut_everywhere("power_cuts_lose_no_small_objects", mix);
 }
 
 #[test]
 #[ignore = "slow"]
-fn power_cuts_lose_nothing_of_long_shards() {
+fn power_cuts_lose_no_long_shards() {
     let mix = Mix { copies: 1, smalls: 1, runs: 9, ..EVERYTHING };
-    cut_everywhere("power_cuts_lose_nothing_of_long_shards", mix);
+    cut_everywhere("power_cuts_lose_no_long_shards", mix);
 }
 
 #[test]
-fn power_cuts_lose_nothing_of_the_index() {
+fn power_cuts_lose_no_index_entries() {
     let mix = Mix { copies: 8, smalls: 0, runs: 0, others: 1, bytes: 100, ..EVERYTHING };
-    cut_everywhere("power_cuts_lose_nothing_of_the_index", mix);
+    cut_everywhere("power_cuts_lose_no_index_entries", mix);
 }
 
 #[test]
 #[ignore = "slow"]
-fn power_cuts_lose_nothing_of_anything() {
-    cut_everywhere("power_cuts_lose_nothing_of_anything", EVERYTHING);
+fn power_cuts_lose_nothing_in_a_mixed_workload() {
+    cut_everywhere("power_cuts_lose_nothing_in_a_mixed_workload", EVERYTHING);
 }
 
 #[test]
 #[ignore = "slow"]
-fn power_cuts_lose_nothing_of_anything_on_a_single_drive() {
-    cut_everywhere("power_cuts_lose_nothing_of_anything_on_a_single_drive", REDUNDANT);
+fn power_cuts_lose_nothing_in_a_mixed_workload_on_a_single_drive() {
+    cut_everywhere("power_cuts_lose_nothing_in_a_mixed_workload_on_a_single_drive", REDUNDANT);
 }
 
 #[test]
-fn a_format_that_was_cut_is_blank_or_done() {
+fn an_interrupted_format_leaves_the_drive_unformatted_or_fully_formatted() {
     let disk = SimDisk::new(1, formatted_length());
     disk.record();
     in_world(&disk, 1, |storage, runtime| async move {

@@ -106,7 +106,7 @@ fn readable(disk: &SimDisk) -> BTreeSet<u8> {
 }
 
 #[test]
-fn other_keys_leave_their_past_behind_and_veiled_ones_do_not() {
+fn old_values_become_unreadable_only_for_keys_encrypted_with_the_drive_key() {
     let ordinary = Key::new(Keyspace::System, Incarnation(0), b"identity/keys and more");
     for (key, left) in [(ordinary, vec![1, 2, 3]), (veiled(), vec![3])] {
         let disk = formatted_disk(1);
@@ -122,7 +122,7 @@ fn other_keys_leave_their_past_behind_and_veiled_ones_do_not() {
 }
 
 #[test]
-fn a_veiled_key_is_listed_and_compared_like_any_other() {
+fn a_key_encrypted_with_the_drive_key_is_listed_and_hashed_like_any_other() {
     let disk = formatted_disk(2);
     with_drive(&disk, 2, |drive, _| async move {
         store(&drive, &veiled(), 1).await;
@@ -140,9 +140,9 @@ fn a_veiled_key_is_listed_and_compared_like_any_other() {
 }
 
 #[test]
-fn no_power_cut_leaves_a_secret_readable_that_has_gone() {
+fn no_power_cut_leaves_a_replaced_secret_readable() {
     const LAST: u8 = 6;
-    check_seeds("no_power_cut_leaves_a_secret_readable_that_has_gone", scaled(6), |seed| {
+    check_seeds("no_power_cut_leaves_a_replaced_secret_readable", scaled(6), |seed| {
         let disk = formatted_disk(seed);
         disk.record();
         let clock = disk.clone();
@@ -192,7 +192,7 @@ fn no_power_cut_leaves_a_secret_readable_that_has_gone() {
 
 #[test]
 #[ignore = "slow"]
-fn a_change_may_come_at_any_moment_of_an_exchange() {
+fn a_secret_may_change_at_any_moment_of_a_drive_key_rotation() {
     const STEP: Duration = Duration::from_micros(50);
     for settles in [false, true] {
         let moments = (0..).take_while(|&moment| {
@@ -250,7 +250,7 @@ fn owing_an_exchange() -> [SimDisk; 2] {
 }
 
 #[test]
-fn an_idle_drive_makes_up_for_an_exchange_that_failed() {
+fn an_idle_drive_retries_a_failed_drive_key_rotation() {
     for disk in owing_an_exchange() {
         let faulty = disk.clone();
         disk.make_unwritable(ALL_SEGMENTS);
@@ -266,7 +266,7 @@ fn an_idle_drive_makes_up_for_an_exchange_that_failed() {
 }
 
 #[test]
-fn a_salvage_keeps_what_is_veiled_and_ends_an_exchange() {
+fn a_salvage_keeps_encrypted_keys_and_completes_a_drive_key_rotation() {
     for disk in owing_an_exchange() {
         in_world(&disk, 11, |storage, runtime| async move {
             let salvage = Drive::salvage(runtime, storage, DriveId(77), 0, &|_| {}, async || true);
@@ -281,7 +281,7 @@ fn a_salvage_keeps_what_is_veiled_and_ends_an_exchange() {
 }
 
 #[test]
-fn drives_of_earlier_formats_get_a_veil() {
+fn drives_of_earlier_formats_get_a_drive_key() {
     let (first, second) = (formatted_disk(7), formatted_disk(8));
     make_former(&first);
     make_earlier(&second, FORMAT_WITHOUT_DRIVE_KEY);

@@ -23,7 +23,7 @@ fn damage_of(disk: &SimDisk) -> Option<Error> {
 }
 
 #[test]
-fn a_failed_flush_fences_the_drive_until_it_is_opened_anew() {
+fn a_failed_flush_fences_the_drive_until_it_is_reopened() {
     let disk = formatted_disk(1);
     let device = disk.clone();
     with_drive(&disk, 1, move |drive, _| async move {
@@ -65,7 +65,7 @@ fn a_failed_journal_write_fences_the_drive() {
 
 /// A batch that found no space may have landed all the same: "full" would say that nothing was taken.
 #[test]
-fn a_journal_write_without_space_is_a_failure_and_no_refusal() {
+fn a_journal_write_without_space_is_reported_as_a_failure_and_not_as_full() {
     let disk = formatted_disk(6);
     let device = disk.clone();
     with_drive(&disk, 1, move |drive, _| async move {
@@ -134,7 +134,7 @@ fn a_drive_that_goes_away_while_it_is_opened_is_not_damaged() {
 }
 
 #[test]
-fn a_torn_tail_is_the_end_and_rot_before_it_is_damage() {
+fn a_torn_journal_tail_is_tolerated_and_corruption_before_it_is_damage() {
     let disk = formatted_disk(4);
     with_drive(&disk, 1, |drive, runtime| async move {
         for id in 1..6 {
@@ -169,7 +169,7 @@ fn a_torn_tail_is_the_end_and_rot_before_it_is_damage() {
 }
 
 #[test]
-fn a_damaged_drive_abstains_but_reads() {
+fn a_damaged_drive_serves_payload_reads_but_does_not_vote() {
     let disk = formatted_disk(5);
     with_drive(&disk, 1, |drive, runtime| async move {
         put_ok(&drive, "packed", 1).await;
@@ -213,7 +213,7 @@ fn contains(block: &[u8], text: &[u8]) -> bool {
 }
 
 #[test]
-fn a_rotten_page_of_the_index_is_damage() {
+fn a_corrupt_index_page_is_reported_as_damage() {
     let disk = formatted_disk(6);
     with_drive(&disk, 1, |drive, _| async move {
         put_ok(&drive, "a key in a page", 1).await;
@@ -226,7 +226,7 @@ fn a_rotten_page_of_the_index_is_damage() {
 }
 
 #[test]
-fn a_rotten_page_is_written_anew_while_memory_has_the_index() {
+fn a_corrupt_page_is_rewritten_while_the_index_is_in_memory() {
     let all = 30;
     // Half of the openings have no memory for the index.
     for (seed, heals) in [(2, true), (5, true), (3, false), (6, false)] {
@@ -291,7 +291,7 @@ fn two_equal_superblocks_are_enough() {
 }
 
 #[test]
-fn a_drive_that_was_overwritten_does_not_write_its_superblock_anew() {
+fn an_overwritten_drive_is_fenced_instead_of_rewriting_its_superblock() {
     for (overwritten, stays) in [(&[64][..], true), (&[0, 64, 128, 192][..], false)] {
         let disk = formatted_disk(8);
         let device = disk.clone();
@@ -306,7 +306,7 @@ fn a_drive_that_was_overwritten_does_not_write_its_superblock_anew() {
 }
 
 #[test]
-fn wrong_payload_is_found_when_it_is_read_or_verified() {
+fn a_corrupt_payload_is_detected_when_it_is_read_or_verified() {
     let disk = formatted_disk(8);
     let device = disk.clone();
     with_drive(&disk, 1, move |drive, _| async move {

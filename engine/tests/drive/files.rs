@@ -37,7 +37,7 @@ fn write(disk: &SimDisk, seed: u64, shards: std::ops::Range<u128>) {
 }
 
 #[test]
-fn wherever_the_power_is_cut_a_drive_with_several_files_has_their_format() {
+fn a_drive_with_several_files_has_the_matching_format_after_any_power_cut() {
     for seed in 0..4 {
         let disk = formatted_disk(seed);
         disk.limit_first_file(FIRST_FILE);

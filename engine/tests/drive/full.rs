@@ -142,7 +142,7 @@ async fn fill_by_repair(drive: &Rc<SimDrive>, first: u128) -> u128 {
 
 #[test]
 #[ignore = "slow"]
-fn deletions_and_the_system_go_on_while_a_full_drive_merges_all_of_its_index() {
+fn deletes_and_system_writes_continue_while_a_full_drive_merges_its_whole_index() {
     with_segments(120, 128, async |drive, runtime| {
         let objects = fill(drive, &mut Prng::new(1), &[800]).await;
         runtime.sleep(Duration::from_secs(60)).await;
@@ -167,7 +167,7 @@ fn deletions_and_the_system_go_on_while_a_full_drive_merges_all_of_its_index() {
 }
 
 #[test]
-fn compaction_makes_room_where_repair_has_none() {
+fn compaction_frees_space_on_a_drive_too_full_for_healing() {
     for is_packed in [false, true] {
         with_segments(90, SEGMENT_BLOCKS, async move |drive, runtime| {
             let (orphans, operation) = ((1..=96).map(PayloadId), OperationId(1));

@@ -66,7 +66,7 @@ fn a_copy_in_memory_is_returned_within_the_call_once_it_is_durable() {
 }
 
 #[test]
-fn orphans_say_whether_they_are_of_a_former_life() {
+fn orphans_report_whether_they_predate_the_last_restart() {
     let disk = formatted_disk(12);
     let former = |drive: Rc<SimDrive>| async move {
         match drive.handle(Request::Orphans { after: None, limit: 10 }).await {
@@ -142,7 +142,7 @@ fn a_relocated_payload_stays_until_it_is_released() {
 
 /// Whoever opens a bucket again and is relieved meanwhile opens nothing, however late it is heard.
 #[test]
-fn a_bucket_is_opened_by_whoever_claimed_its_last_closing() {
+fn only_the_latest_claimant_of_a_closing_can_reopen_the_bucket() {
     let disk = formatted_disk(15);
     let incarnation = Incarnation(1);
     let [late, next] = [OperationId(21), OperationId(22)];
@@ -170,7 +170,7 @@ fn a_bucket_is_opened_by_whoever_claimed_its_last_closing() {
 }
 
 #[test]
-fn closing_buckets_and_newer_maps_are_kept() {
+fn bucket_closings_and_newer_maps_survive_a_restart() {
     let disk = formatted_disk(14);
     let newer = SetMap { epoch: Epoch(EPOCH.0 + 1), ..map() };
     let expected = newer.clone();
@@ -227,7 +227,7 @@ fn closing_buckets_and_newer_maps_are_kept() {
 }
 
 #[test]
-fn a_listing_passes_over_groups_and_tombstones() {
+fn a_listing_groups_by_delimiter_and_skips_certified_tombstones() {
     let disk = formatted_disk(15);
     with_drive(&disk, 1, |drive, _| async move {
         let names = ["a/1", "a/2", "b", "c/x/1", "c/x/2", "c/y", "d"];
@@ -260,7 +260,7 @@ fn a_listing_passes_over_groups_and_tombstones() {
 }
 
 #[test]
-fn a_listing_takes_one_name_from_every_bucket() {
+fn a_listing_can_return_one_name_across_all_buckets() {
     let disk = formatted_disk(15);
     with_drive(&disk, 1, |drive, _| async move {
         let of = |space, bucket, name: &str| Key::new(space, Incarnation(bucket), name.as_bytes());
@@ -433,7 +433,7 @@ async fn check_piece(
 }
 
 #[test]
-fn an_inspection_shows_what_there_is() {
+fn an_inspection_reports_the_contents_of_the_drive() {
     let disk = formatted_disk(19);
     with_drive(&disk, 1, |drive, runtime| async move {
         put_ok(&drive, "checkpointed", 1).await;
@@ -463,7 +463,7 @@ fn an_inspection_shows_what_there_is() {
 }
 
 #[test]
-fn a_drive_is_forming_until_it_is_formed() {
+fn mark_formed_durably_clears_the_forming_flag() {
     let disk = formatted_disk(20);
     with_drive(&disk, 1, |drive, _| async move {
         drive.mark_formed().await.expect("the disk is well");
@@ -475,7 +475,7 @@ fn a_drive_is_forming_until_it_is_formed() {
 }
 
 #[test]
-fn a_drive_keeps_the_most_sets_that_it_was_opened_among() {
+fn a_drive_remembers_the_highest_set_count_it_was_opened_with() {
     let disk = formatted_disk(22);
     let counts =
         [(2, 2), (2, 5), (0, 0), (2, 3)].map(|(founded, formed)| SetCount::new(founded, formed));
@@ -513,7 +513,7 @@ fn a_write_that_comes_while_a_shard_is_sealed_is_refused() {
 }
 
 #[test]
-fn a_shard_that_is_opened_again_begins_anew() {
+fn reopening_an_unsealed_shard_discards_its_runs() {
     let disk = SimDisk::new(22, BlockCount(512 + 16 * 600));
     in_world(&disk, 22, |storage, runtime| async move {
         let drive = open_large(storage, runtime).await;
@@ -544,7 +544,7 @@ fn a_shard_that_is_opened_again_begins_anew() {
 
 /// Whoever serves a drive moves these to the heap, for each read of a small object and each write.
 #[test]
-fn what_a_small_request_waits_in_is_short() {
+fn the_futures_of_small_requests_stay_small() {
     with_drive(&formatted_disk(1), 2, |drive, _| async move {
         let read = drive.handle_later(Request::Digest { key: key("a"), payload: true });
         let accept = request(&key("a"), Slot::first(0), None, Kind::Data, 1);

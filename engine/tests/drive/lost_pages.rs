@@ -247,7 +247,7 @@ fn a_rebuild_restores_whichever_page_is_lost() {
 }
 
 #[test]
-fn a_rebuild_gives_up_nothing_without_a_newer_map_or_the_shards_of_others() {
+fn a_rebuild_drops_no_keys_without_a_newer_map_and_no_shards_that_others_lack() {
     let mut refused = [0, 0];
     with_each_block_corrupt(0, |disk, block, others| {
         let old_map = Others { epoch: EPOCH, ..others.clone() };
@@ -272,7 +272,7 @@ fn a_rebuild_gives_up_nothing_without_a_newer_map_or_the_shards_of_others() {
 }
 
 #[test]
-fn without_a_newer_map_lost_keys_cost_the_drive_its_id() {
+fn without_a_newer_map_a_drive_that_lost_keys_gets_a_new_id() {
     let (new_id, mut renamed, mut refused) = (DriveId(77), 0, 0);
     with_each_block_corrupt(10, |disk, block, others| {
         let others = Others { epoch: EPOCH, new_id: Some(new_id), ..others.clone() };
@@ -298,7 +298,7 @@ fn without_a_newer_map_lost_keys_cost_the_drive_its_id() {
 }
 
 #[test]
-fn a_rebuild_may_be_cut_at_any_point() {
+fn a_rebuild_survives_a_power_cut_at_any_point() {
     let (disk, others) = healthy(10);
     let first = inspect(&disk, async |drive| drive.index_extents()[0]);
     disk.rot(first.start.0 + 1, 100);

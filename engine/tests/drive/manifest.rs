@@ -32,7 +32,7 @@ fn check_whole(disk: &SimDisk) {
 }
 
 #[test]
-fn the_copies_stand_in_different_segments() {
+fn the_copies_are_stored_in_different_segments() {
     let disk = filled(KEYS);
     let regions = inspect(&disk, async |drive| drive.superblock().regions);
     let [first, copy] = copies(&disk).map(|extent| regions.segment_of(extent.span()));
@@ -57,7 +57,7 @@ fn either_copy_is_enough_and_a_start_repairs_the_other() {
 }
 
 #[test]
-fn a_repair_may_be_cut_anywhere() {
+fn a_repair_survives_a_power_cut_at_any_point() {
     let disk = filled(KEYS);
     disk.rot(copies(&disk)[0].start.0, 700);
     disk.record();

@@ -115,7 +115,7 @@ async fn list(drive: &Rc<SimDrive>) -> Vec<Key> {
 }
 
 #[test]
-fn an_index_beyond_its_memory_is_asked_with_one_read() {
+fn a_lookup_in_an_index_larger_than_memory_costs_one_read() {
     let disk = filled(KEYS);
     let device = disk.clone();
     in_world(&disk, 5, |storage, runtime| async move {
@@ -149,7 +149,7 @@ fn an_index_beyond_its_memory_is_asked_with_one_read() {
 }
 
 #[test]
-fn nobody_waits_for_a_merge_and_it_holds_everything() {
+fn merges_do_not_delay_writes_and_keep_every_key() {
     let disk = disk();
     disk.set_latency(Latency { slow_ppm: 0, ..Latency::default() });
     with_drive(&disk, 2, |drive, runtime| async move {
@@ -172,7 +172,7 @@ fn nobody_waits_for_a_merge_and_it_holds_everything() {
 }
 
 #[test]
-fn opening_reads_hardly_more_where_there_are_more_keys() {
+fn reads_at_opening_barely_grow_with_the_number_of_keys() {
     let reads = |keys| {
         let disk = filled(keys);
         let (device, before) = (disk.clone(), disk.reads());
@@ -183,7 +183,7 @@ fn opening_reads_hardly_more_where_there_are_more_keys() {
 }
 
 #[test]
-fn a_listing_reads_nothing_of_groups_and_of_what_was_deleted() {
+fn a_listing_skips_common_prefixes_and_deleted_keys_with_few_reads() {
     let disk = filled(KEYS);
     let reads_of = |request: ListRequest, entries: usize| {
         let device = disk.clone();
@@ -208,7 +208,7 @@ fn a_listing_reads_nothing_of_groups_and_of_what_was_deleted() {
 }
 
 #[test]
-fn compaction_reads_what_it_moves_and_no_other_payloads() {
+fn compaction_reads_only_the_payloads_that_it_moves() {
     let disk = filled(3 * KEYS);
     let device = disk.clone();
     opened(&disk, async move |drive, _| {
@@ -235,7 +235,7 @@ fn compaction_reads_what_it_moves_and_no_other_payloads() {
 }
 
 #[test]
-fn a_drive_stays_in_format_1_until_its_map_has_a_generation_and_takes_less_room_afterwards() {
+fn a_drive_leaves_format_1_and_its_index_shrinks_once_its_map_has_a_generation() {
     let disk = disk();
     make_former(&disk);
     let found =
@@ -259,7 +259,7 @@ fn a_drive_stays_in_format_1_until_its_map_has_a_generation_and_takes_less_room_
 
 #[test]
 #[ignore = "slow"]
-fn a_drive_that_is_full_of_keys_takes_their_deletion_and_is_empty_afterwards() {
+fn a_drive_full_of_keys_accepts_their_deletion_and_is_empty_afterwards() {
     let disk = formatted_disk(1);
     let fill_and_empty = async |drive: &Rc<SimDrive>, runtime: &SimRuntime| {
         let mut end = 1;
@@ -284,7 +284,7 @@ fn a_drive_that_is_full_of_keys_takes_their_deletion_and_is_empty_afterwards() {
 }
 
 #[test]
-fn keys_that_were_deleted_and_purged_leave_memory_and_room_as_they_were() {
+fn deleting_and_purging_keys_frees_their_memory_and_space() {
     let disk = disk();
     // With memory for everything.
     with_drive(&disk, 2, |drive, runtime| async move {

@@ -164,7 +164,7 @@ fn run<R: Runtime>(at: u64, runtime_of: fn(SimRuntime) -> R) -> u64 {
 }
 
 #[test]
-fn whichever_call_panics_only_the_drive_goes_offline() {
+fn a_panic_in_any_call_takes_only_the_drive_offline() {
     let calls = run(u64::MAX, Containing);
     assert!(calls > 100, "{calls} calls");
     for at in 0..calls {

@@ -27,7 +27,7 @@ async fn knows(drive: &Rc<SimDrive>, name: &str) -> bool {
 }
 
 #[test]
-fn a_key_reported_as_spent_is_durably_spent() {
+fn a_key_reported_as_purgeable_is_durably_settled() {
     let disk = formatted_disk(1);
     with_drive(&disk, 1, |drive, _| async move {
         put_ok(&drive, "live", 1).await;
@@ -43,7 +43,7 @@ fn a_key_reported_as_spent_is_durably_spent() {
 }
 
 #[test]
-fn a_key_is_purged_only_as_it_was_seen_and_under_the_present_map() {
+fn a_key_is_purged_only_if_unchanged_and_under_the_current_map() {
     let disk = formatted_disk(2);
     let names = ["live", "promised since", "spent"];
     with_drive(&disk, 1, move |drive, _| async move {
@@ -85,7 +85,7 @@ fn a_key_is_purged_only_as_it_was_seen_and_under_the_present_map() {
 }
 
 #[test]
-fn a_drive_that_was_left_behind_takes_a_map_only_without_its_keys() {
+fn a_drive_that_missed_generations_must_drop_its_keys_to_accept_the_map() {
     let disk = formatted_disk(3);
     let later = || SetMap { epoch: Epoch(9), generation: 5, ..map() };
     with_drive(&disk, 1, move |drive, _| async move {

@@ -56,13 +56,13 @@ async fn check_model(drive: &Rc<SimDrive>, model: &Model) {
 }
 
 #[test]
-fn the_drive_knows_what_the_model_knows() {
-    compare_with_model("the_drive_knows_what_the_model_knows", EVERYTHING);
+fn the_drive_matches_the_model() {
+    compare_with_model("the_drive_matches_the_model", EVERYTHING);
 }
 
 #[test]
-fn a_single_drive_knows_what_the_model_knows() {
-    compare_with_model("a_single_drive_knows_what_the_model_knows", REDUNDANT);
+fn a_single_drive_matches_the_model() {
+    compare_with_model("a_single_drive_matches_the_model", REDUNDANT);
 }
 
 fn compare_with_model(name: &str, mix: Mix) {

@@ -41,7 +41,7 @@ fn whole(disk: &SimDisk) -> u128 {
 }
 
 #[test]
-fn whichever_block_of_the_index_is_lost_the_rest_is_kept() {
+fn a_salvage_keeps_the_rest_of_the_index_when_any_block_is_lost() {
     let mut extents = inspect(&filled(KEYS), async |drive| drive.index_extents());
     let manifests = inspect(&filled(KEYS), async |drive| drive.manifest_extents());
     extents.retain(|extent| !manifests.contains(extent));
@@ -57,7 +57,7 @@ fn whichever_block_of_the_index_is_lost_the_rest_is_kept() {
 }
 
 #[test]
-fn what_a_journal_had_before_its_damage_is_kept_wherever_the_salvage_is_cut() {
+fn an_interrupted_salvage_keeps_the_journal_entries_before_the_damage() {
     let disk = filled(KEYS - 50);
     opened(&disk, async |drive, runtime| {
         write(drive, runtime, KEYS - 50..KEYS).await;
@@ -80,7 +80,7 @@ fn what_a_journal_had_before_its_damage_is_kept_wherever_the_salvage_is_cut() {
 }
 
 #[test]
-fn a_place_that_a_lost_batch_gave_up_is_not_believed() {
+fn a_salvage_drops_a_shard_whose_space_was_freed_in_a_lost_batch() {
     let disk = formatted_disk(1);
     with_drive(&disk, 2, |drive, runtime| async move {
         let stage =

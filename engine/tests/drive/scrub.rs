@@ -47,7 +47,7 @@ fn payloads(found: &[CorruptShard]) -> Vec<u128> {
 }
 
 #[test]
-fn a_pass_finds_what_went_bad_unread() {
+fn a_pass_finds_corruption_in_unread_data() {
     let disk = formatted_disk(31);
     let device = disk.clone();
     with_drive(&disk, 1, |drive, runtime| async move {
@@ -84,7 +84,7 @@ fn a_pass_finds_what_went_bad_unread() {
 }
 
 #[test]
-fn it_keeps_to_its_budget_and_spreads_a_pass() {
+fn the_scrub_keeps_to_its_rate_and_spreads_a_pass_evenly() {
     let disk = formatted_disk(32);
     with_drive(&disk, 1, |drive, runtime| async move {
         for number in 1..11 {
@@ -110,7 +110,7 @@ fn it_keeps_to_its_budget_and_spreads_a_pass() {
 }
 
 #[test]
-fn it_goes_on_where_it_was_after_a_restart() {
+fn the_scrub_resumes_at_its_position_after_a_restart() {
     let disk = formatted_disk(33);
     let scrubbed = |drive: Rc<SimDrive>| async move {
         match drive.handle(Request::Status).await {

@@ -17,7 +17,7 @@ use crate::support::{
 };
 
 #[test]
-fn a_full_drive_refuses_puts_and_takes_deletes() {
+fn a_full_drive_refuses_puts_and_accepts_deletes() {
     let disk = formatted_disk(9);
     with_drive(&disk, 1, |drive, _| async move {
         let mut stored = Vec::new();
@@ -111,7 +111,7 @@ fn repeated_kills_leak_no_space() {
 }
 
 #[test]
-fn growth_that_fails_makes_the_drive_full_until_there_is_room() {
+fn a_drive_that_cannot_grow_is_full_until_the_file_system_has_space() {
     let disk = formatted_disk(16);
     let device = disk.clone();
     with_drive(&disk, 1, move |drive, runtime| async move {
@@ -127,7 +127,7 @@ fn growth_that_fails_makes_the_drive_full_until_there_is_room() {
 }
 
 #[test]
-fn room_that_others_give_back_is_found() {
+fn a_full_drive_notices_space_freed_in_its_file_system() {
     let disk = formatted_disk(17);
     let device = disk.clone();
     device.limit_free(Some(0));
@@ -148,7 +148,7 @@ fn room_that_others_give_back_is_found() {
 }
 
 #[test]
-fn compaction_empties_what_is_mostly_dead() {
+fn compaction_empties_mostly_dead_segments() {
     let disk = formatted_disk(22);
     with_drive(&disk, 1, |drive, _| async move {
         // Shards and packs of which each segment keeps a little.
@@ -198,7 +198,7 @@ fn compaction_empties_what_is_mostly_dead() {
 }
 
 #[test]
-fn a_full_drive_takes_objects_again_when_a_third_of_each_segment_is_dead() {
+fn a_full_drive_accepts_objects_again_when_a_third_of_each_segment_is_dead() {
     let disk = formatted_disk(23);
     with_drive(&disk, 1, |drive, runtime| async move {
         let fits = async |id| {

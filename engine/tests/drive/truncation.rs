@@ -113,7 +113,7 @@ fn heal(disk: &SimDisk, lost: &[u128]) {
 }
 
 #[test]
-fn wherever_shards_are_cut_off_exactly_those_are_healed() {
+fn exactly_the_shards_lost_to_a_truncation_are_healed() {
     let (mut most, whole) = (0, written());
     for end in (index_end(&whole)..length(&whole)).step_by(7) {
         let disk = written();
@@ -150,7 +150,7 @@ fn a_truncation_is_remembered_wherever_the_power_is_cut() {
 }
 
 #[test]
-fn a_drive_that_cannot_grow_back_serves_what_it_has() {
+fn a_truncated_drive_that_cannot_grow_back_serves_its_remaining_shards() {
     let disk = written();
     let end = index_end(&disk) + 4 * (BLOCKS + 1);
     disk.truncate(BlockCount(end));
@@ -178,7 +178,7 @@ fn a_drive_that_cannot_grow_back_serves_what_it_has() {
 }
 
 #[test]
-fn a_drive_that_lost_part_of_its_journal_or_superblock_is_never_taken_for_whole() {
+fn a_drive_that_lost_part_of_its_journal_or_superblock_never_opens_as_healthy() {
     for end in (0..SEGMENTS_START).step_by(3) {
         let disk = formatted_disk(1);
         with_drive(&disk, 2, |drive, _| async move { put_ok(&drive, "small", 100).await });

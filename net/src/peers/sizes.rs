@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_read_is_small_by_what_all_drives_return_together() {
+    fn the_channel_of_a_read_depends_on_its_total_size_over_all_drives() {
         let channel = |kib: u64, drives_asked| {
             let read = Request::ReadRun {
                 payload: PayloadId(1),

@@ -345,49 +345,53 @@ impl World {
 
 #[test]
 #[ignore = "slow"]
-fn every_ask_ends_and_a_sound_network_loses_nothing() {
-    check_seeds("-p basalt-net every_ask_ends", 300, |seed| {
-        let simulation = Simulation::new(seed);
-        let world = Rc::new(world(&simulation, identity(1)));
-        let client = world.client.clone();
-        let (ended, asked) = (Rc::new(Cell::new(0)), 60);
-        let (network, connect_error) = (world.network.clone(), seed % 4);
-        simulation.block_on(&client.clone(), {
-            let (world, ended) = (world.clone(), ended.clone());
-            async move {
-                world.client.sleep(Duration::from_millis(200)).await;
-                assert!(world.peers.is_connected(NodeIndex(1)));
-                network.cut_ppm.set(if connect_error == 1 { 10_000 } else { 0 });
-                network.flip_ppm.set(if connect_error == 2 { 10_000 } else { 0 });
-                network.stall_ppm.set(if connect_error == 3 { 3_000 } else { 0 });
-                for number in 0..asked {
-                    let (world, ended) = (world.clone(), ended.clone());
-                    client.spawn(async move {
-                        let done = world.ask(number).await;
-                        assert!(connect_error != 0 || done == 3, "lost in a sound network");
-                        ended.set(ended.get() + 1);
-                    });
-                    let pause = client.delay(Duration::ZERO..Duration::from_millis(60));
-                    client.sleep(pause).await;
+fn every_request_ends_and_a_healthy_network_loses_nothing() {
+    check_seeds(
+        "-p basalt-net every_request_ends_and_a_healthy_network_loses_nothing",
+        300,
+        |seed| {
+            let simulation = Simulation::new(seed);
+            let world = Rc::new(world(&simulation, identity(1)));
+            let client = world.client.clone();
+            let (ended, asked) = (Rc::new(Cell::new(0)), 60);
+            let (network, connect_error) = (world.network.clone(), seed % 4);
+            simulation.block_on(&client.clone(), {
+                let (world, ended) = (world.clone(), ended.clone());
+                async move {
+                    world.client.sleep(Duration::from_millis(200)).await;
+                    assert!(world.peers.is_connected(NodeIndex(1)));
+                    network.cut_ppm.set(if connect_error == 1 { 10_000 } else { 0 });
+                    network.flip_ppm.set(if connect_error == 2 { 10_000 } else { 0 });
+                    network.stall_ppm.set(if connect_error == 3 { 3_000 } else { 0 });
+                    for number in 0..asked {
+                        let (world, ended) = (world.clone(), ended.clone());
+                        client.spawn(async move {
+                            let done = world.ask(number).await;
+                            assert!(connect_error != 0 || done == 3, "lost in a sound network");
+                            ended.set(ended.get() + 1);
+                        });
+                        let pause = client.delay(Duration::ZERO..Duration::from_millis(60));
+                        client.sleep(pause).await;
+                    }
+                    client.sleep(Duration::from_secs(10)).await;
+                    for ppm in [&network.cut_ppm, &network.flip_ppm, &network.stall_ppm] {
+                        ppm.set(0);
+                    }
+                    client.sleep(Duration::from_secs(10)).await;
+                    assert_eq!(ended.get(), asked, "somebody waits for ever");
+                    assert_eq!(world.ask(7).await, 3, "nothing is wrong any more");
+                    if connect_error == 0 {
+                        assert_eq!(world.network.dialed.get(), 3, "one connection for each lane");
+                        assert!(world.most_bytes.get() <= u64::from(CREDIT), "beyond its credit");
+                    }
                 }
-                client.sleep(Duration::from_secs(10)).await;
-                for ppm in [&network.cut_ppm, &network.flip_ppm, &network.stall_ppm] {
-                    ppm.set(0);
-                }
-                client.sleep(Duration::from_secs(10)).await;
-                assert_eq!(ended.get(), asked, "somebody waits for ever");
-                assert_eq!(world.ask(7).await, 3, "nothing is wrong any more");
-                if connect_error == 0 {
-                    assert_eq!(world.network.dialed.get(), 3, "one connection for each lane");
-                    assert!(world.most_bytes.get() <= u64::from(CREDIT), "beyond its credit");
-                }
-            }
-        });
-    });
+            });
+        },
+    );
 }
 
 #[test]
-fn without_a_connection_it_was_not_done() {
+fn requests_fail_without_a_connection_and_succeed_once_connected() {
     let simulation = Simulation::new(1);
     let world = Rc::new(world(&simulation, identity(1)));
     world.network.refuses.set(true);
@@ -406,7 +410,7 @@ fn without_a_connection_it_was_not_done() {
 }
 
 #[test]
-fn nodes_that_do_not_fit_say_so_and_never_connect() {
+fn mismatched_nodes_report_the_reason_and_never_connect() {
     let other_secret = Identity { secret: Secret::new([9; 32]), ..identity(1) };
     let other_topology = Identity { topology: [9; 32], ..identity(1) };
     for (theirs, expected) in [(other_secret, "password"), (other_topology, "arguments")] {
@@ -422,7 +426,7 @@ fn nodes_that_do_not_fit_say_so_and_never_connect() {
 }
 
 #[test]
-fn nobody_waits_long_for_a_node_that_hangs() {
+fn requests_to_a_hung_node_fail_quickly() {
     let simulation = Simulation::new(5);
     let world = Rc::new(world(&simulation, identity(1)));
     simulation.block_on(&world.client.clone(), async move {
@@ -440,31 +444,35 @@ fn nobody_waits_long_for_a_node_that_hangs() {
 }
 
 #[test]
-fn what_was_said_while_this_core_did_not_run_is_heard() {
-    check_seeds("-p basalt-net what_was_said_while", 50, |seed| {
-        let simulation = Simulation::new(seed);
-        let world = Rc::new(world(&simulation, identity(1)));
-        let outside = simulation.group();
-        simulation.block_on(&outside.clone(), async move {
-            outside.sleep(Duration::from_secs(1)).await;
-            let done = Rc::new(Cell::new(0));
-            let (asking, sum) = (world.clone(), done.clone());
-            world.client.spawn(async move { sum.set(asking.ask(1).await) });
-            outside.sleep(outside.delay(Duration::ZERO..Duration::from_millis(10))).await;
-            world.client.pause();
-            // The server's own timeout is unchanged, so the pause must stay below it.
-            outside.sleep(outside.delay(SUSPECT_AFTER..2 * SUSPECT_AFTER)).await;
-            world.client.resume();
-            outside.sleep(Duration::from_secs(1)).await;
-            assert_eq!(done.get(), 3, "the other node was taken for silent");
-            assert_eq!(world.network.dialed.get(), 3, "a sound connection was cut");
-        });
-    });
+fn replies_that_arrive_while_a_core_is_paused_are_not_lost() {
+    check_seeds(
+        "-p basalt-net replies_that_arrive_while_a_core_is_paused_are_not_lost",
+        50,
+        |seed| {
+            let simulation = Simulation::new(seed);
+            let world = Rc::new(world(&simulation, identity(1)));
+            let outside = simulation.group();
+            simulation.block_on(&outside.clone(), async move {
+                outside.sleep(Duration::from_secs(1)).await;
+                let done = Rc::new(Cell::new(0));
+                let (asking, sum) = (world.clone(), done.clone());
+                world.client.spawn(async move { sum.set(asking.ask(1).await) });
+                outside.sleep(outside.delay(Duration::ZERO..Duration::from_millis(10))).await;
+                world.client.pause();
+                // The server's own timeout is unchanged, so the pause must stay below it.
+                outside.sleep(outside.delay(SUSPECT_AFTER..2 * SUSPECT_AFTER)).await;
+                world.client.resume();
+                outside.sleep(Duration::from_secs(1)).await;
+                assert_eq!(done.get(), 3, "the other node was taken for silent");
+                assert_eq!(world.network.dialed.get(), 3, "a sound connection was cut");
+            });
+        },
+    );
 }
 
 #[test]
-fn who_needs_a_node_waits_until_it_is_back() {
-    check_seeds("-p basalt-net who_needs_a_node_waits", 50, |seed| {
+fn a_required_request_waits_until_its_node_is_back() {
+    check_seeds("-p basalt-net a_required_request_waits_until_its_node_is_back", 50, |seed| {
         let simulation = Simulation::new(seed);
         let world = Rc::new(world(&simulation, identity(1)));
         simulation.block_on(&world.client.clone(), async move {
@@ -619,7 +627,7 @@ fn an_older_peer_stages_a_shard_in_three_steps() {
 }
 
 #[test]
-fn nobody_waits_for_the_dead() {
+fn required_requests_stop_waiting_for_a_dead_node() {
     let simulation = Simulation::new(3);
     let world = Rc::new(world(&simulation, identity(1)));
     simulation.block_on(&world.client.clone(), async move {
@@ -642,8 +650,8 @@ fn nobody_waits_for_the_dead() {
 }
 
 #[test]
-fn when_one_core_finds_a_node_back_all_do() {
-    check_seeds("-p basalt-net when_one_core_finds", 200, |seed| {
+fn when_one_core_reconnects_to_a_node_all_cores_do() {
+    check_seeds("-p basalt-net when_one_core_reconnects_to_a_node_all_cores_do", 200, |seed| {
         let simulation = Simulation::new(seed);
         let one = Rc::new(world(&simulation, identity(1)));
         simulation.block_on(&one.client.clone(), async move {

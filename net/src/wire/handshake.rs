@@ -551,7 +551,7 @@ mod tests {
     type Outcome = Result<Negotiated, Refusal>;
 
     #[test]
-    fn nodes_that_fit_agree() {
+    fn compatible_nodes_complete_the_handshake() {
         let (one, two) = run_handshake(identity(0), identity(1), NOW + 299_000);
         let agreed = Negotiated {
             peer: NodeIndex(1),
@@ -565,7 +565,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deployment_yet_to_be_formed_is_no_difference() {
+    fn a_node_without_a_deployment_id_completes_the_handshake() {
         let blank = Identity { deployment: None, ..identity(0) };
         assert!(run_handshake(blank.clone(), identity(1), NOW).0.is_ok());
         assert!(
@@ -619,7 +619,7 @@ mod tests {
     }
 
     #[test]
-    fn another_secret_is_refused_and_nothing_is_proved_to_it() {
+    fn a_peer_with_another_secret_is_refused_and_gets_no_proof() {
         let other = Identity { secret: Secret::new([3; 32]), ..identity(1) };
         let (one, two) = run_handshake(identity(0), other.clone(), NOW);
         assert_eq!((one, two), (Err(Refusal::Credentials), Err(Refusal::Credentials)));
@@ -650,7 +650,7 @@ mod tests {
     }
 
     #[test]
-    fn older_and_newer_nodes_speak_what_both_understand() {
+    fn nodes_negotiate_the_highest_common_version() {
         let speaking = |this, oldest, newest| {
             let versions = Versions { oldest, newest };
             Identity { versions, ..identity(this) }

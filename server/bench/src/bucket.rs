@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_generated_names_have_an_owner() {
+    fn only_generated_bucket_names_belong_to_a_run() {
         let owner = Owner::this_run().unwrap();
         let name = owner.bucket();
         assert!(name.len() <= 63);

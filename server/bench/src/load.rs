@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn workers_stop_with_the_window_their_work_or_the_first_error() {
+    fn workers_stop_at_the_time_limit_the_end_of_their_work_or_the_first_error() {
         let once = run(&mut [(); 3], Duration::ZERO, &|_, _, _| Ok(Some(5)));
         assert_eq!(once.unwrap().amount, 15);
         let finite = run(&mut [(); 3], Duration::MAX, &|_, _, count| Ok((count < 4).then_some(1)));

@@ -372,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bucket_of_aws_is_asked_in_its_region() {
+    fn requests_for_an_aws_bucket_go_to_its_regional_host() {
         let alias = Alias { path: "dns".into(), ..Alias::anonymous("http://s3.amazonaws.com") };
         let remote = Remote::new("s3", &alias, None, false).unwrap();
         let host = |bucket| remote.route(&Call::new("GET", bucket, "")).host;

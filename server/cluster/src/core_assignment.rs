@@ -69,14 +69,14 @@ mod tests {
     }
 
     #[test]
-    fn sets_stay_whole_where_cores_are_few() {
+    fn a_set_is_not_split_between_cores_when_cores_are_few() {
         check(1, "0000 0000");
         check(2, "0000000000000000");
         check(3, "0000 1111 2222 0000");
     }
 
     #[test]
-    fn cores_that_are_left_share_a_set() {
+    fn a_set_is_split_between_cores_when_there_are_more_cores_than_sets() {
         check(4, "0000111122223333");
         check(4, "000111 222333");
         check(64, "0123456789ab");
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn owners_are_spared_where_three_times_as_many_cores_are_left() {
+    fn owner_cores_are_drive_only_if_three_times_as_many_other_cores_remain() {
         for (cores, drives, count) in [(8, 1, 0), (16, 2, 4), (47, 6, 0), (48, 6, 12)] {
             let owners = assign_owners(&vec![vec![NodeIndex(0); drives]; 2], NodeIndex(0), cores);
             assert_eq!(drive_only_cores(&owners, cores), Vec::from_iter((0..count).map(CoreId)));

@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn one_node_begins_with_a_key_whichever_drives_call_it_unsettled() {
+    fn exactly_one_node_heals_a_key_first_whichever_drives_report_it_unsettled() {
         for number in 0..100u64 {
             let key = Key::new(Keyspace::Objects, Incarnation(1), &number.to_le_bytes());
             for some in 1..1 << 6 {

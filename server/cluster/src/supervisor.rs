@@ -725,7 +725,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_candidate_promises_only_to_who_knows_that_it_is_one() {
+    fn a_candidate_drive_promises_only_to_a_proposer_that_knows_it_as_a_candidate() {
         let (set, all) = (SetIndex(0), DriveSet::all(16));
         for (known, random) in all.iter().zip([0, u64::MAX].into_iter().cycle()) {
             let ballot =

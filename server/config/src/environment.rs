@@ -455,7 +455,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_file_is_passed_over_and_a_malformed_one_refused() {
+    fn a_missing_file_is_ignored_and_a_malformed_one_refused() {
         let missing = ("MINIO_CONFIG_ENV_FILE", "/nonexistent/env");
         assert!(Environment::of(&[missing]).get("REGION").is_none());
         let directory = tempfile::tempdir().unwrap();

@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn amounts_are_taken_as_people_write_them() {
+    fn memory_sizes_are_parsed_in_common_notations() {
         for text in ["16GiB", "16G", "16 gb", " 17179869184 ", "16384MiB"] {
             assert_eq!(parse(text), Some(16 << 30), "{text}");
         }

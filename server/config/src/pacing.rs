@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_rest_ends_when_its_setting_changes() {
+    fn a_sleep_ends_early_when_its_setting_changes() {
         let simulation = Simulation::new(3);
         let runtime = simulation.group();
         simulation.block_on(&runtime.clone(), async move {

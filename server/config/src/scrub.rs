@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn minio_counts_in_months() {
+    fn the_bitrotscan_setting_takes_on_off_or_a_number_of_months() {
         let scan = |value| rate_of(&[("MINIO_HEAL_BITROTSCAN", value)]);
         assert_eq!(scan("on"), Some(Some((512, 7))));
         assert_eq!(scan("off"), Some(None));
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn the_speed_of_the_scanner_says_what_nothing_else_does() {
+    fn the_scanner_speed_sets_the_scrub_rate_unless_another_setting_does() {
         let speed = |word| ("MINIO_SCANNER_SPEED", word);
         assert_eq!(rate_of(&[speed("slowest")]), Some(Some((512, 28))));
         assert_eq!(

@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn bucket_and_key_do_not_run_into_each_other() {
+    fn the_hash_depends_on_the_boundary_between_bucket_and_key() {
         assert_ne!(hash(ZERO, "ab", b"c"), hash(ZERO, "a", b"bc"));
     }
 }

@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_read_back_and_others_refused() {
+    fn version_ids_are_parsed_and_malformed_ones_refused() {
         let id = VersionName::Id { slot: SLOT, version: VersionId(7 << 90 | 1) };
         assert_eq!(VersionName::parse(&id.to_string()), Some(id));
         assert_eq!(id.to_string().len(), 32);
@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn archives_are_in_order_of_objects_then_newest_first() {
+    fn version_keys_sort_by_object_and_then_newest_first() {
         let at = |sequence| VersionSelector::Of(Slot { generation: 1, sequence });
         let names = ["a", "a\u{1}", "a!", "ab"];
         let versions = [VersionSelector::Null, at(300), at(2), at(1)];
@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn a_removal_comes_back() {
+    fn a_removal_record_survives_encoding_and_decoding() {
         let at = Certificate { slot: archive_slot(SLOT), operation: OperationId(5 << 100) };
         for which in [VersionSelector::Null, VersionSelector::Of(SLOT)] {
             for current in [None, Some(VersionSelector::Null), Some(VersionSelector::Of(SLOT))] {

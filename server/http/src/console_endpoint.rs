@@ -171,13 +171,13 @@ mod tests {
     use super::testing::site;
 
     #[test]
-    fn it_never_takes_the_port_of_another_node() {
+    fn the_console_never_takes_the_port_of_another_node() {
         let (site, warnings) = site(Some("0.0.0.0:9001"), &["http://a:9000/1", "http://a:9001/2"]);
         assert_eq!((&*site.addresses()[0].to_string(), warnings.len()), ("10.0.0.1:62000", 1));
     }
 
     #[test]
-    fn browsers_keep_the_name_of_the_host_where_that_leads_to_the_console() {
+    fn the_console_url_keeps_the_requested_host_if_it_listens_on_all_addresses() {
         for (named, url) in
             [("[::]:9001", "http://store:9001"), ("10.9.9.9:81", "http://10.9.9.9:81")]
         {

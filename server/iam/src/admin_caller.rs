@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn about_itself_somebody_may_do_what_is_not_denied() {
+    fn a_user_may_act_on_its_own_account_unless_denied() {
         let ask = |user: &str, verdict, is_bound| {
             let verdict = &move |_, _| verdict;
             let (access_key, name) = ("key-of-alice", "alice");

@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_understood_is_refused() {
+    fn an_invalid_users_file_is_refused() {
         for text in [
             "",
             "{}",

@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn no_paths_make_it_cover_a_bucket_that_they_do_not_name() {
+    fn the_set_never_covers_a_bucket_that_no_path_names() {
         let mut prefixes = Prefixes::default();
         ["", "l", "/", "l\"ogs/a"].iter().for_each(|path| _ = prefixes.insert(path));
         (0..40).for_each(|n| _ = prefixes.insert(&format!("logs{n}/{}", "x".repeat(400))));

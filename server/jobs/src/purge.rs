@@ -261,7 +261,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_deleted_behind_a_long_walk_waits_for_one_pause_only() {
+    fn a_key_deleted_behind_a_long_scan_is_purged_after_at_most_one_pause() {
         let world = TestStore::new(1, 1_700_000_000_000).upgraded();
         let store = world.store.clone();
         world.simulation.block_on(&world.runtime, async move {

@@ -213,7 +213,7 @@ fn a_token_needs_no_default_policy() {
 }
 
 #[test]
-fn the_end_of_a_token_is_reported_before_it_comes() {
+fn token_expiry_is_reported_in_advance() {
     Test::run(&[VAULT, &[("BASALT_KMS_VAULT_TOKEN", "given")]], async |test| {
         issue_token(test);
         let (client, mut seconds) = (test.client(), 0);

@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_goes_when_there_is_no_room() {
+    fn a_full_ring_evicts_its_oldest_entries() {
         let mut ring = Ring::new(10);
         let after = |ring: &Ring<&'static str>, at| -> Vec<(u64, &'static str)> {
             ring.after(at).map(|(at, what)| (at, *what)).collect()

@@ -20,9 +20,9 @@ pub mod versioning;
 
 use std::rc::Rc;
 
-use basalt_store::BucketSetting;
 use basalt_iam::policy::Action;
 use basalt_notify::events::{Kind, Version};
+use basalt_store::BucketSetting;
 use basalt_store::{Bucket, Deletion, Error, Store, Tags, Versioning};
 use basalt_wire::date;
 use basalt_wire::xml::Writer;

@@ -420,7 +420,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_is_counted_once_where_it_belongs() {
+    fn a_request_is_counted_once_under_its_operation_and_bucket() {
         let counters = Rc::new(RequestCounters::default());
         request(&counters, "made-up", 404, 1);
         request(&counters, "bucket", 200, 50);
@@ -445,7 +445,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_refused_at_once_is_counted_by_its_reason() {
+    fn requests_that_are_rejected_early_are_counted_by_reason() {
         let counters = Rc::new(RequestCounters::default());
         let codes =
             [Code::SignatureDoesNotMatch, Code::RequestTimeTooSkewed, Code::HeadersTooLarge];

@@ -215,7 +215,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_back() {
+    fn written_xml_round_trips() {
         let value = "a<b>&\"c'\u{1}\t\r\n]]>é\u{7f}";
         let mut xml = Writer::s3("Root");
         xml.element("Outer", |xml| xml.text("Inner", value));

@@ -45,7 +45,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_of_any_age_override_the_stored_settings() {
+    fn current_and_legacy_variables_override_the_stored_settings() {
         assert_eq!(decide(&[], ""), None);
         assert_eq!(decide(&[("MINIO_COMPRESS", "off")], "enable=on"), None);
         assert_eq!(decide(&[("MINIO_COMPRESSION_ENABLE", "onn")], ""), None);

@@ -16,7 +16,7 @@ fn base_config(pairs: &[(&str, &str)]) -> Arc<BaseConfig> {
 }
 
 #[test]
-fn a_change_counts_when_it_is_answered() {
+fn a_change_is_in_force_when_the_call_returns() {
     let world = TestStore::new(1, NOW_MS);
     let (store, runtime) = (world.store.clone(), world.runtime.clone());
     world.simulation.block_on(&world.runtime, async move {
@@ -65,7 +65,7 @@ fn the_environment_wins() {
 
 /// Who knows former root credentials reads no secret any more, and none is lost.
 #[test]
-fn secrets_go_on_with_new_root_credentials() {
+fn secret_settings_survive_a_rotation_of_root_credentials() {
     let world = TestStore::new(2, NOW_MS).upgraded();
     let (store, all) = (world.store.clone(), base_config(&[]));
     let by = |first, former| {

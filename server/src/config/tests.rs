@@ -67,7 +67,7 @@ fn the_environment_file_of_a_minio_unit_works_untouched() {
 }
 
 #[test]
-fn the_environment_names_drives_before_the_command_line() {
+fn drives_in_the_environment_override_the_command_line() {
     let drives = |variables: &[(&str, &str)]| {
         first_drive(&decide(&["/argv"], variables).unwrap()).to_path_buf()
     };
@@ -86,7 +86,7 @@ fn the_environment_names_drives_before_the_command_line() {
 }
 
 #[test]
-fn regions_and_twins() {
+fn region_variables_have_a_fixed_precedence() {
     let region =
         |variables: &[(&str, &str)]| decide(&["/data"], variables).unwrap().adjustable.region;
     let old = ("MINIO_REGION", "old");
@@ -179,7 +179,7 @@ fn dangling_links_to_certificates_are_refused() {
 }
 
 #[test]
-fn the_drive_of_a_trial_gives_way_to_any_that_are_named() {
+fn the_state_directory_is_the_drive_only_if_no_drives_are_given() {
     let state = ("STATE_DIRECTORY", "/var/lib/basalt");
     let drives = |settings: Settings| settings.topology.pools[0].drives.len();
     assert_eq!(drives(decide(&[], &[state]).unwrap()), 1);
@@ -189,7 +189,7 @@ fn the_drive_of_a_trial_gives_way_to_any_that_are_named() {
 }
 
 #[test]
-fn what_has_no_effect_is_said() {
+fn ignored_settings_and_zero_parity_cause_warnings() {
     let settings = decide(
         &["--memlimit", "1GiB", "/data"],
         &[("MINIO_API_GZIP_OBJECTS", "on"), ("MINIO_STORAGE_CLASS_STANDARD", "EC:0")],
@@ -225,7 +225,7 @@ fn signature_version_2_can_be_turned_off() {
 }
 
 #[test]
-fn metrics_for_anybody() {
+fn the_prometheus_auth_type_decides_whether_metrics_are_public() {
     let public = |value: &str| {
         decide(&["/data"], &[("MINIO_PROMETHEUS_AUTH_TYPE", value)]).map(|s| s.public_metrics)
     };
@@ -321,7 +321,7 @@ fn first_node(settings: Settings, space_bytes: &[u64]) -> ServerConfig {
 }
 
 #[test]
-fn several_nodes_are_given_the_root_user() {
+fn a_cluster_requires_explicit_root_credentials() {
     let refused = decide(&["http://n{1...4}/d{1...4}"], &[]).unwrap_err();
     assert!(refused.remedy.contains("BASALT_ROOT_PASSWORD"), "{refused}");
     let settings = decide(&["http://n{1...4}/d{1...4}"], &ROOT).unwrap();
@@ -370,7 +370,7 @@ fn peers_have_an_address_of_their_own_or_none() {
 }
 
 #[test]
-fn urls_and_certificates_say_the_same() {
+fn the_url_scheme_must_match_the_presence_of_certificates() {
     let place = tempfile::tempdir().unwrap();
     let directory = place.path().to_str().unwrap();
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
@@ -387,7 +387,7 @@ fn urls_and_certificates_say_the_same() {
 }
 
 #[test]
-fn a_node_that_a_set_cannot_do_without_is_said() {
+fn a_node_with_too_many_drives_of_one_set_causes_a_warning() {
     let warnings = |argument| decide(&[argument], &ROOT).unwrap().warnings;
     assert!(warnings("http://n{1...4}/d{1...4}").is_empty());
     let crowded = warnings("http://n{1...2}/d{1...8}");
@@ -396,7 +396,7 @@ fn a_node_that_a_set_cannot_do_without_is_said() {
 }
 
 #[test]
-fn uploads_rest_for_as_long_as_the_environment_says() {
+fn stale_upload_expiry_comes_from_the_environment() {
     let rest = |value: &str| {
         decide(&["/data"], &[("MINIO_API_STALE_UPLOADS_EXPIRY", value)])
             .map(|settings| settings.adjustable.upload_expiry.age.as_secs())

@@ -9,7 +9,7 @@ fn given(variables: &[(&str, &str)]) -> Result<EnvCredentials, CommandError> {
 }
 
 #[test]
-fn a_pair_from_the_environment() {
+fn root_credentials_are_read_from_the_environment() {
     let found =
         given(&[("MINIO_ROOT_USER", "operator"), ("BASALT_ROOT_PASSWORD", "12345678")]).unwrap();
     let credentials = found.credentials.unwrap();
@@ -20,7 +20,7 @@ fn a_pair_from_the_environment() {
 }
 
 #[test]
-fn half_a_pair_and_unfit_values_are_refused() {
+fn incomplete_or_invalid_credentials_are_refused() {
     let password = ("MINIO_ROOT_PASSWORD", "12345678");
     for (variables, expected) in [
         (vec![("MINIO_ROOT_USER", "operator")], "are incomplete"),
@@ -41,7 +41,7 @@ fn half_a_pair_and_unfit_values_are_refused() {
 }
 
 #[test]
-fn deprecated_and_notorious_pairs_are_warned_about() {
+fn deprecated_variables_and_default_credentials_cause_warnings() {
     let old = given(&[("MINIO_ACCESS_KEY", "operator"), ("MINIO_SECRET_KEY", "12345678")]).unwrap();
     assert_eq!(old.credentials.unwrap().user, "operator");
     assert!(old.warnings[0].contains("deprecated"));
@@ -78,7 +78,7 @@ fn values_from_files() {
 }
 
 #[test]
-fn made_once_and_kept() {
+fn credentials_are_generated_once_and_reused() {
     let place = tempfile::tempdir().unwrap();
     let drive = place.path().join("d1");
     let made = kept_or_made_beside(&drive).unwrap();
@@ -96,7 +96,7 @@ fn made_once_and_kept() {
 }
 
 #[test]
-fn a_crash_while_making_them_leaves_no_trace() {
+fn a_temporary_file_left_by_a_crash_does_not_affect_generated_credentials() {
     let place = tempfile::tempdir().unwrap();
     let drive = place.path().join("d1");
     fs::write(place.path().join(".basalt-root-d1.new"), "half a li").unwrap();
@@ -105,7 +105,7 @@ fn a_crash_while_making_them_leaves_no_trace() {
 }
 
 #[test]
-fn a_kept_file_that_is_open_to_others_or_damaged_is_refused() {
+fn a_credentials_file_that_is_readable_by_others_or_damaged_is_refused() {
     let place = tempfile::tempdir().unwrap();
     let drive = place.path().join("d1");
     let made = kept_or_made_beside(&drive).unwrap();

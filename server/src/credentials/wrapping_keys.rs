@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_sealed_under_a_former_key_opens() {
+    fn a_former_master_key_can_decrypt_only_while_it_is_configured() {
         let [old, new] = [7, 8].map(|byte| format!("name:{}", BASE64.encode([byte; 32])));
         let (user, secret) = ("admin".to_owned(), "long enough".to_owned());
         let root = Credentials { user, secret, origin: Origin::Environment };

@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn an_object() {
+    fn an_object_report_shows_its_slot_layout_and_shard_location() {
         let digest = Digest { slots: [slot(true, false)].into(), ..Digest::default() };
         let packed = StoredLocation::Packed {
             is_mirrored: false,
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_counted_by_what_they_are() {
+    fn keys_are_counted_by_keyspace_and_state() {
         let mut counted = Keys::default();
         let unsettled = Digest { slots: [slot(true, false)].into(), ..Digest::default() };
         let settled = Digest { slots: [slot(true, true)].into(), ..Digest::default() };

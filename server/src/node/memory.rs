@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn buffers_shrink_with_what_is_left_and_grow_again() {
+    fn buffers_shrink_with_the_remaining_allowance_and_grow_again() {
         let allowance = Allowance::of(96 << 20);
         let grants: Vec<Grant> = (0..4096).map(|_| allowance.grant()).collect();
         assert_eq!((grants[15].buffer_bytes(), grants[4095].buffer_bytes()), (1 << 20, 32 << 10));

@@ -173,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_files_of_drives_are_taken() {
+    fn only_paths_of_drive_files_are_accepted() {
         assert_eq!(split("drive12/basalt.data"), Some((".", 12, "basalt.data")));
         assert_eq!(split("a/b/drive1/basalt.backup"), Some(("a/b", 1, "basalt.backup")));
         for path in ["basalt.data", "drive0/basalt.data", "drive01/basalt.data", "drive1/notes"] {

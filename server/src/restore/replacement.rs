@@ -288,7 +288,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_an_interrupted_restore_wrote_is_replaced_without_asking() {
+    fn only_drives_of_an_interrupted_restore_are_replaced_without_confirmation() {
         let of =
             |taken: &str| Complete { taken: taken.into(), arguments: String::new(), record: None };
         let all = [

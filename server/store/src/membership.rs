@@ -293,7 +293,7 @@ mod tests {
     use crate::testing::TestStore;
 
     #[test]
-    fn a_compare_admits_nobody_if_a_drive_has_lost_its_vote_meanwhile() {
+    fn a_learner_is_not_admitted_if_another_drive_lost_its_vote_during_the_comparison() {
         let world = TestStore::new(6, 1_700_000_000_000);
         let (store, set) = (world.store.for_records(), SetIndex(0));
         world.simulation.block_on(&world.runtime, async move {

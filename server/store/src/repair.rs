@@ -19,8 +19,8 @@ use lost::LossCandidates;
 mod closed_bucket;
 pub(crate) mod differences;
 pub(crate) mod lost;
-mod replacement;
 pub mod progress;
+mod replacement;
 pub mod settle;
 mod undecided;
 

@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_found_in_keys() {
+    fn the_object_name_and_upload_id_are_parsed_from_upload_and_part_keys() {
         let place = KeyLocation {
             set: basalt_engine::units::SetIndex(0),
             first_drive: basalt_engine::units::DriveIndex(0),

@@ -195,7 +195,7 @@ mod tests {
     use crate::testing::TestStore;
 
     #[test]
-    fn values_are_changed_by_whoever_read_them_last() {
+    fn an_update_conflicts_if_the_value_has_changed_since_it_was_read() {
         let world = TestStore::new(1, 1_700_000_000_000);
         let store = world.store.clone();
         world.simulation.block_on(&world.runtime, async move {

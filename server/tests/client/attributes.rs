@@ -48,7 +48,7 @@ fn every_route_keeps_metadata_tags_lock_and_encryption() {
 }
 
 #[test]
-fn what_the_target_cannot_keep_is_reported_or_fails_the_copy() {
+fn attributes_that_the_target_cannot_keep_cause_a_warning_or_fail_the_copy() {
     let (shell, other) = (with_protected_objects(), Shell::with_server());
     shell.ok(&format!("{}; basalt mb t/copy", other.alias_command("t")));
     shell.fails("basalt mirror --preserve s/from t/copy", 1, "--with-lock");
@@ -117,7 +117,7 @@ fn a_preserving_mirror_follows_a_change_of_attributes_and_then_copies_nothing() 
 }
 
 #[test]
-fn a_local_copy_is_open_to_nobody_else_and_a_moved_file_keeps_its_mode() {
+fn a_local_copy_keeps_directories_private_and_a_moved_file_keeps_its_mode() {
     let modes = Shell::new(None).ok("
         umask 022; mkdir -p in/open; echo 1 > in/open/run; chmod 700 in; chmod 755 in/open/run
         { basalt cp -r in ./copy; basalt mirror in ./mirror; basalt mv -r in ./moved; } >&2
@@ -161,7 +161,7 @@ fn a_copy_within_a_store_keeps_a_redirect() {
 }
 
 #[test]
-fn a_store_checks_for_the_client_that_a_source_is_plain() {
+fn server_side_copies_skip_head_requests_for_plain_sources() {
     let shell = Shell::new(None).started(&["data"], &[KEY]);
     shell.ok("echo 1 > file; basalt mb --with-lock s/bucket");
     for (number, (flags, name)) in [
@@ -197,7 +197,7 @@ fn a_preserving_mirror_follows_the_encryption_of_an_unchanged_source() {
 }
 
 #[test]
-fn an_unknown_word_does_not_turn_off_the_check_of_certificates() {
+fn an_invalid_mc_insecure_value_is_refused() {
     let shell = Shell::new(None);
     shell.fails("MC_INSECURE=never basalt ls .", 2, "MC_INSECURE");
     shell.ok("for word in '' 0 False on; do MC_INSECURE=$word basalt ls .; done");

@@ -93,7 +93,7 @@ fn a_key_becomes_neither_arguments_nor_code() {
 }
 
 #[test]
-fn tags_change_only_on_what_is_named() {
+fn tags_change_only_on_the_named_bucket_objects_or_versions() {
     let shell = with_objects(&["log/1", "logs/2"]);
     let tags = |target: &str| stored_tags(&shell, target);
     shell.ok("basalt tag set s/bkt team=ops; basalt tag set -r s/bkt/log 'a=b c&d=%2B'");
@@ -174,7 +174,7 @@ fn logs_show_earlier_lines_and_follow_until_the_server_stops() {
 }
 
 #[test]
-fn workers_are_those_of_the_admin_api() {
+fn admin_workers_lists_the_workers_that_the_admin_api_reports() {
     let shell = Shell::with_server();
     let report = shell.cluster.client(0).get("/minio/admin/v3/workers");
     let report: Value = serde_json::from_slice(&report).unwrap();
@@ -188,7 +188,7 @@ fn workers_are_those_of_the_admin_api() {
 }
 
 #[test]
-fn a_false_flag_is_not_given() {
+fn a_flag_set_to_false_counts_as_absent() {
     let shell = with_objects(&["a"]);
     shell.fails("basalt rm -r --force=false s/bkt", 2, "--force");
     shell.fails("basalt rm --force --versions=false --non-current s/bkt/a", 2, "--versions");

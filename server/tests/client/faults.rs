@@ -225,7 +225,7 @@ fn nothing_is_removed_after_a_listing_that_cannot_be_trusted() {
 }
 
 #[test]
-fn a_mirror_needs_no_order_of_a_listing() {
+fn a_mirror_handles_an_unsorted_listing() {
     let shell = Shell::new(None);
     mock(&shell, |head| match head.contains("list-type") {
         true => page(&["docs/a", "docs.html", "a"], ""),
@@ -299,7 +299,7 @@ fn an_upload_announces_no_checksum_that_its_parts_lack() {
 }
 
 #[test]
-fn mv_deletes_on_a_condition_where_the_store_has_one() {
+fn mv_uses_a_conditional_delete_if_the_store_supports_it() {
     static IS_REPLACED: AtomicBool = AtomicBool::new(false);
     let shell = Shell::new(None);
     let heads = mock(&shell, |head| {
@@ -323,7 +323,7 @@ fn mv_deletes_on_a_condition_where_the_store_has_one() {
 }
 
 #[test]
-fn mv_trusts_no_store_that_only_repeats_the_spelling_of_a_key() {
+fn mv_keeps_its_source_if_the_store_only_echoes_an_unusual_key() {
     let shell = Shell::new(None);
     mock(&shell, |head| match head.contains("list-type") {
         true if head.contains("prefix=a%2F%2Fb ") => page(&["a//b"], ""),
@@ -493,7 +493,7 @@ fn a_store_with_an_anonymous_identity_is_not_called_private() {
 }
 
 #[test]
-fn a_directory_of_a_store_is_no_object_and_makes_way_for_one() {
+fn a_directory_in_a_store_is_not_read_as_an_object_and_can_be_replaced_by_one() {
     let shell = Shell::new(None);
     let heads = mock(&shell, |head| {
         let (status, body) = match path_of(head) {
@@ -584,7 +584,7 @@ fn a_small_encrypted_object_is_read_if_only_its_copy_has_a_checksum() {
 }
 
 #[test]
-fn a_copy_under_a_plainer_key_is_replaced_if_it_lacks_attributes() {
+fn a_copy_under_a_normalised_key_is_replaced_if_it_lacks_attributes() {
     let shell = Shell::new(None);
     mock(&shell, |head| match path_of(head) {
         "/source" => page(&["/k"], ""),

@@ -48,7 +48,7 @@ fn keys_that_the_target_spells_differently_are_neither_removed_nor_merged() {
 }
 
 #[test]
-fn what_is_excluded_fails_no_run_and_keeps_its_copies() {
+fn excluded_entries_fail_no_mirror_and_keep_their_copies() {
     let shell = Shell::with_server();
     shell.ok(r#"
         mkdir -p in/mount; touch in/a in/gone in/mount/b in/pipe; basalt mb s/bucket; basalt mirror in s/bucket
@@ -164,7 +164,7 @@ fn a_file_and_a_directory_take_the_place_of_each_other() {
 }
 
 #[test]
-fn a_renamed_directory_or_a_switched_link_brings_its_older_files() {
+fn older_files_are_mirrored_after_a_directory_rename_or_a_symlink_change() {
     Shell::with_server().ok("
         mkdir -p {1,2,3,4}/sub; for it in 1 2 3 4; do head -c 100000 /dev/urandom > $it/sub/x; done
         ln -s 1 site; basalt mb s/bucket; sleep 0.1; basalt mirror site s/bucket

@@ -140,7 +140,7 @@ fn a_flaw_in_a_rule_is_named_before_anything_is_sent() {
 }
 
 #[test]
-fn what_a_store_refuses_or_drops_is_reported_without_xml() {
+fn refused_or_dropped_lifecycle_rules_are_reported_without_mentioning_xml() {
     let shell = Shell::new(None);
     save(&shell, rules(json!({ "AbortIncompleteMultipartUpload": { "DaysAfterInitiation": 2 } })));
     let import = "basalt ilm rule import other/bucket < document";
@@ -154,7 +154,7 @@ fn what_a_store_refuses_or_drops_is_reported_without_xml() {
 }
 
 #[test]
-fn policies_and_aliases_lose_no_member() {
+fn imported_policies_and_aliases_lose_no_json_member() {
     let shell = with_bucket();
     shell.ok("basalt admin user add s ann ann-secret; basalt anonymous set download s/bucket");
     let commands = [
@@ -225,7 +225,7 @@ fn set_private_does_not_say_private_while_anything_is_open() {
 }
 
 #[test]
-fn the_server_says_what_is_public() {
+fn anonymous_access_is_reported_as_the_server_evaluates_it() {
     let shell = with_bucket();
     shell.ok("for key in a.jpg a.txt open/a open/draft shut/a; do echo | basalt pipe s/bucket/$key; done");
     set_policy(
@@ -262,7 +262,7 @@ fn the_server_says_what_is_public() {
 }
 
 #[test]
-fn prefixes_are_judged_apart_by_the_rules_of_s3_and_of_minio() {
+fn access_to_prefixes_is_independent_under_s3_and_minio_policy_rules() {
     for variables in [&[][..], &[("BASALT_COMPAT_MINIO_POLICIES", "on")]] {
         let shell = Shell::new(None).started(&["data"], variables);
         shell.ok("basalt mb s/bucket");
@@ -284,7 +284,7 @@ fn prefixes_are_judged_apart_by_the_rules_of_s3_and_of_minio() {
 }
 
 #[test]
-fn an_export_is_for_its_owner_alone() {
+fn exported_files_are_accessible_only_to_their_owner() {
     let mut shell = with_bucket();
     shell.ok("echo secret | basalt pipe s/bucket/folder/key");
     shell.cluster.stop(0);

@@ -25,7 +25,7 @@ fn an_alias_that_is_not_set_is_not_taken_for_a_directory() {
 }
 
 #[test]
-fn called_as_mc_a_directory_outlasts_its_files_and_is_then_no_source() {
+fn called_as_mc_emptied_directories_remain_and_copying_them_fails() {
     let shell = Shell::with_server();
     shell.ok("
         mkdir -p spool/a spool/b; touch spool/a/1 spool/b/1; basalt mb s/bucket
@@ -120,7 +120,7 @@ fn mv_keeps_a_source_whose_key_the_target_merges_with_another() {
 }
 
 #[test]
-fn mv_takes_a_link_before_the_file_that_it_leads_to() {
+fn mv_moves_a_symlink_before_its_target() {
     let shell = Shell::with_server();
     shell.ok("
         basalt mb s/bucket

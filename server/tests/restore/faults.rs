@@ -14,7 +14,7 @@ fn flip_a_bit(path: &std::path::Path) {
 }
 
 #[test]
-fn a_backup_that_is_not_whole_fails_to_verify_and_replaces_nothing() {
+fn a_damaged_or_incomplete_backup_fails_to_verify_and_replaces_nothing() {
     let mut cluster = backed_up("d{1...2}");
     succeed(&cluster, "basalt backup $URL --to tuesday");
     cluster.stop(0);

@@ -66,7 +66,7 @@ fn empty_drives_are_named_and_a_second_takeover_includes_the_originals() {
 /// Follows "If a missing drive returns" in the migration guide.
 #[test]
 #[ignore = "slow"]
-fn a_kept_key_is_recovered_from_the_original_drives_after_conversion_has_started() {
+fn a_skipped_key_is_recovered_from_the_original_drives_after_conversion_has_started() {
     let cluster = &mut cluster_with_a_stale_drive();
     cluster.serve(CONFIRM);
     succeed(&mut cluster.minio(&["convert", "start"]));

@@ -96,7 +96,7 @@ pub(crate) fn swap(cluster: &Cluster, one: &str, other: &str) {
 
 #[test]
 #[ignore = "slow"]
-fn pools_with_a_blank_drive_and_drives_in_another_order() {
+fn pools_with_an_empty_drive_and_swapped_drives_are_taken_over() {
     let cluster = &mut cluster_of(&generate(testing::layout(&[(2, 4), (1, 4)])));
     cluster.set("MINIO_ERASURE_SET_DRIVE_COUNT", "4");
     unmount(cluster, "d6");

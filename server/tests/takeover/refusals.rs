@@ -143,7 +143,7 @@ fn a_takeover_needs_confirmation_credentials_and_a_stopped_minio() {
 }
 
 #[test]
-fn another_deployment_takes_nothing_over() {
+fn an_existing_deployment_refuses_minio_drives_as_a_new_pool() {
     let cluster = &mut cluster_of(&generate(testing::layout(&[(1, 4)])));
     let original = cluster.files();
     cluster.drives = vec!["new{1...4}".into()];

@@ -450,13 +450,13 @@ mod tests {
     }
 
     #[test]
-    fn no_files_are_no_certificates() {
+    fn an_empty_directory_has_no_certificates() {
         let place = tempfile::tempdir().expect("a directory");
         assert!(Certificates::find(place.path()).is_none());
     }
 
     #[test]
-    fn further_names_have_directories_of_their_own() {
+    fn certificates_for_other_names_are_loaded_from_subdirectories() {
         let (place, certificates) = certificates();
         write_pair(&place.path().join("s3.example.com"), "*.example.com");
         fs::create_dir(place.path().join(AUTHORITIES)).expect("made");
@@ -468,7 +468,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_used_names_its_file() {
+    fn an_error_names_the_unusable_certificate_or_key_file() {
         let (place, certificates) = certificates();
         let stamp = certificates.stamp();
         fs::write(place.path().join(KEY), "-----BEGIN ENCRYPTED PRIVATE KEY-----\n").expect("ok");

@@ -182,7 +182,7 @@ mod tests {
     const MAY_24: u64 = 1_369_353_600_000;
 
     #[test]
-    fn dates_are_those_of_the_general_formatter() {
+    fn formatted_dates_match_the_general_formatter() {
         for ms in (0..=SECONDS_MAX).step_by(50_000_017).map(|second| second * 1000) {
             assert_eq!(http(ms + 999), moment(ms).format(HTTP).expect("a date"));
             assert_eq!(iso(ms + 999), precise(ms));
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn signed_dates_are_those_of_http_or_mail() {
+    fn signature_dates_may_be_in_compact_http_or_mail_format() {
         for text in [
             "20130524T000000Z",
             "Fri, 24 May 2013 00:00:00 GMT",
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_date_is_none() {
+    fn invalid_dates_are_rejected() {
         for text in ["", "20130524", "20130524T000000", "20131324T000000Z", "20130524T250000Z"] {
             assert_eq!(parse_compact(text), None, "{text}");
         }

@@ -26,7 +26,7 @@ fn refusal(response: &Response) -> (u16, String) {
 }
 
 #[test]
-fn root_is_answered_whatever_region_it_signs_for() {
+fn root_may_sign_admin_requests_for_any_region() {
     for (world, region) in [
         (world(), ""),
         (world(), "us-east-1"),
@@ -46,7 +46,7 @@ fn root_is_answered_whatever_region_it_signs_for() {
 }
 
 #[test]
-fn other_callers_are_refused() {
+fn unauthorized_and_presigned_admin_requests_are_refused() {
     let world = world();
     let denied = (403, "AccessDenied".to_owned());
     for path in
@@ -70,7 +70,7 @@ fn other_callers_are_refused() {
 }
 
 #[test]
-fn what_is_not_there_says_so() {
+fn unknown_admin_calls_and_api_versions_get_specific_errors() {
     let world = world();
     for (method, path) in
         [("GET", "/minio/admin/v3/inspect-data"), ("POST", "/minio/admin/v3/info")]
@@ -87,7 +87,7 @@ fn what_is_not_there_says_so() {
 }
 
 #[test]
-fn below_a_domain_the_path_is_a_key() {
+fn an_admin_path_is_an_object_key_in_virtual_host_style() {
     for path in ["/minio/admin/v3/info", "/minio/kms/v1/version"] {
         let request = get(path, "us-east-1").with("host", "bucket.s3.test");
         let response = world().send(&request.sign(), b"");
@@ -111,7 +111,7 @@ fn requests_wait_while_the_server_is_frozen() {
 }
 
 #[test]
-fn nodes_are_ended_and_frozen_by_an_action() {
+fn service_actions_restart_freeze_and_unfreeze_are_dispatched() {
     let world = world();
     let asked = |action: &str| {
         let target = format!("/minio/admin/v3/service?action={action}&dry-run=false&type=2");
@@ -277,7 +277,7 @@ fn policies_name_master_keys() {
 
 /// An access key of root's that is bound goes by its bounds, here too.
 #[test]
-fn bounds_hold_for_master_keys() {
+fn the_policy_of_a_root_service_account_applies_to_kms_calls() {
     let world = with_master_key();
     let policy = json!({"Version": "2012-10-17", "Statement":
         {"Effect": "Allow", "Action": "kms:KeyStatus", "Resource": "arn:minio:kms:::other"}});
@@ -290,7 +290,7 @@ fn bounds_hold_for_master_keys() {
 }
 
 #[test]
-fn what_was_counted_last_stands_while_nobody_can_count() {
+fn the_last_usage_counts_are_kept_while_all_drives_are_offline() {
     let (world, usage_cache) = (world(), UsageCache::default());
     let take = |usage_cache: &UsageCache| {
         let (usage_cache, store) = (usage_cache.clone(), world.store.clone());
@@ -311,7 +311,7 @@ fn what_was_counted_last_stands_while_nobody_can_count() {
 }
 
 #[test]
-fn the_reduced_parity_that_holds_is_shown_and_not_exported() {
+fn the_effective_rrs_parity_is_shown_but_not_exported() {
     let world = world();
     let shown = || text(&world, "get-config-kv?key=storage_class");
     assert!(shown().contains(" standard= rrs=EC:1 "), "{}", shown());

@@ -27,7 +27,7 @@ const POLICY: &[u8] = br#"{"Version":"2012-10-17","Statement":[{"Effect":"Allow"
     "Action":["s3:GetObject"],"Resource":["arn:aws:s3:::lake/*"]}]}"#;
 
 #[test]
-fn what_buckets_are_set_to_moves_to_another_server() {
+fn bucket_metadata_is_exported_and_imported_on_another_server() {
     let (from, to) = (world(), world());
     assert_eq!(from.ask("PUT", "/lake", &[], b"").status, 200);
     let parts = [("versioning", VERSIONING), ("tagging", TAGS), ("cors", CORS), ("policy", POLICY)];
@@ -108,7 +108,7 @@ fn import_reports_on_each_document() {
 }
 
 #[test]
-fn only_who_may_moves_them() {
+fn bucket_metadata_export_and_import_need_permission() {
     let world = world();
     for call in [("GET", "export-bucket-metadata"), ("PUT", "import-bucket-metadata")] {
         assert_eq!(answer(&world, ALICE, call, b"").status, 403);
@@ -116,7 +116,7 @@ fn only_who_may_moves_them() {
 }
 
 #[test]
-fn what_minio_writes_of_a_private_bucket_is_taken_without_complaint() {
+fn minios_export_of_a_private_bucket_is_imported_without_errors() {
     let texts = [
         ("plain/notification.xml", "<NotificationConfiguration></NotificationConfiguration>"),
         ("plain/bucket-targets.json", "<BucketTargets></BucketTargets>"),
@@ -128,7 +128,7 @@ fn what_minio_writes_of_a_private_bucket_is_taken_without_complaint() {
 }
 
 #[test]
-fn lock_and_rules_move_and_no_archive_takes_a_lock_away() {
+fn object_lock_and_lifecycle_are_imported_and_no_import_removes_a_lock() {
     let lock: &[u8] = b"<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>\
         </ObjectLockConfiguration>";
     let rules: &[u8] = b"<LifecycleConfiguration><Rule><Status>Enabled</Status><Expiration><Days>7</Days>\

@@ -67,7 +67,7 @@ fn is(found: (u16, String), expected: (u16, &str)) {
 }
 
 #[test]
-fn users_come_and_go() {
+fn users_are_added_disabled_updated_and_removed() {
     let world = filled();
     is(read(&world, ANN), NOBODY);
     add_user(&world, ROOT, ANN).is_done();
@@ -94,7 +94,7 @@ fn users_come_and_go() {
 }
 
 #[test]
-fn names_and_secrets_have_their_form() {
+fn short_credentials_and_reserved_user_names_are_refused() {
     let world = world();
     add_user(&world, ROOT, ("an", "longenough")).is(400, "XMinioAdminInvalidAccessKey");
     add_user(&world, ROOT, ("ann", "short")).is(400, "XMinioAdminInvalidSecretKey");
@@ -104,7 +104,7 @@ fn names_and_secrets_have_their_form() {
 }
 
 #[test]
-fn groups_give_their_members_what_they_have() {
+fn members_inherit_the_policies_of_their_group() {
     let world = filled();
     add_user(&world, ROOT, ANN).is_done();
     let members = |names: &[&str], removes: bool| {
@@ -171,7 +171,7 @@ fn policies_are_put_read_and_removed() {
 }
 
 #[test]
-fn access_keys_do_what_their_user_does_and_no_more() {
+fn service_accounts_have_at_most_their_users_permissions() {
     const KEY: Signer = ("key-of-ann", "secret-of-key");
     let world = filled();
     add_user(&world, ROOT, ANN).is_done();
@@ -208,7 +208,7 @@ fn access_keys_do_what_their_user_does_and_no_more() {
 
 /// Each right is its own, and whoever has none gets nothing but what is its own.
 #[test]
-fn each_call_needs_its_right() {
+fn each_iam_call_needs_its_own_permission() {
     let world = filled();
     for user in [ANN, BEN] {
         add_user(&world, ROOT, user).is_done();
@@ -251,7 +251,7 @@ fn each_call_needs_its_right() {
 
 /// Known classes: keys for root by somebody who is not, for others, without the bounds of the key that asks.
 #[test]
-fn nobody_gets_more_by_a_key_than_it_has() {
+fn service_accounts_cannot_be_used_to_escalate_privileges() {
     const KEY: Signer = ("key-of-ann", "secret-of-key");
     const NEXT: Signer = ("next-key", "secret-of-next");
     let world = filled();
@@ -284,7 +284,7 @@ fn nobody_gets_more_by_a_key_than_it_has() {
 }
 
 #[test]
-fn no_key_lasts_longer_than_it_may() {
+fn a_service_accounts_expiry_is_limited_by_its_creator_and_by_policy() {
     const KEY: Signer = ("key-of-ann", "secret-of-key");
     const NEXT: Signer = ("next-key", "secret-of-next");
     let world = filled();
@@ -313,7 +313,7 @@ fn no_key_lasts_longer_than_it_may() {
 }
 
 #[test]
-fn a_key_that_ends_gets_no_more_time_by_a_change() {
+fn an_expiring_service_account_cannot_extend_its_access_by_an_update() {
     const KEY: Signer = ("key-of-ann", "secret-of-key");
     let world = filled();
     add_user(&world, ROOT, ANN).is_done();
@@ -342,7 +342,7 @@ fn a_key_that_ends_gets_no_more_time_by_a_change() {
 
 /// A known class: what belonged to somebody who was removed is good for the next one of that name.
 #[test]
-fn nothing_is_left_to_the_next_of_a_name() {
+fn a_recreated_user_inherits_nothing_from_the_removed_one() {
     const KEY: Signer = ("key-of-ann", "secret-of-key");
     let world = filled();
     let body = json!({"group": "team", "members": ["ann"], "isRemove": false});
@@ -367,7 +367,7 @@ fn nothing_is_left_to_the_next_of_a_name() {
 }
 
 #[test]
-fn bodies_are_taken_only_as_they_were_sealed() {
+fn only_correctly_encrypted_admin_bodies_are_accepted() {
     let world = world();
     let body = json!({"secretKey": "longenough", "status": "enabled"}).to_string();
     let call = ("PUT", "add-user?accessKey=ann");
@@ -452,7 +452,7 @@ fn identities_move_to_another_server() {
 /// Made by `mc admin cluster iam export` of MinIO's last release: two users, one of them switched off, a group, a
 /// policy with a condition, keys of a user and of a root of another name.
 #[test]
-fn what_minio_exported_is_taken() {
+fn an_iam_export_from_minio_is_imported() {
     let archive = include_bytes!("minio.zip");
     let world = filled();
     let report = send(&world, ROOT, ("PUT", "import-iam-v2"), archive).document;
@@ -541,7 +541,7 @@ fn a_policy_on_all_objects_covers_the_bucket_unless_s3s_rule_is_set() {
 }
 
 #[test]
-fn a_name_is_taken_for_whom_its_bucket_is_nothing() {
+fn creating_an_existing_bucket_reports_ownership_only_to_users_with_access() {
     let world = filled();
     add_user(&world, ROOT, ANN).is_done();
     let statement =
@@ -560,7 +560,7 @@ fn a_name_is_taken_for_whom_its_bucket_is_nothing() {
 
 /// What Terraform's provider reads after it has made something, and compares with what is wanted.
 #[test]
-fn tools_that_manage_identities_find_what_they_put() {
+fn a_service_accounts_policy_survives_a_round_trip_as_terraform_expects() {
     let world = filled();
     add_user(&world, ROOT, ANN).is_done();
     let nothing = json!({"Version": "", "Statement": null});
@@ -605,7 +605,7 @@ fn a_bucket_of_home_folders_is_shown() {
 }
 
 #[test]
-fn metrics_are_read_by_whoever_may() {
+fn metrics_need_the_token_of_an_enabled_user_with_permission() {
     let world = world();
     let status = |(name, secret): Signer| {
         let token = bearer(r#"{"alg":"HS512"}"#, &json!({"sub": name}).to_string(), secret);

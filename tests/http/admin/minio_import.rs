@@ -340,7 +340,7 @@ fn assert_configured(world: &World) {
 }
 
 #[test]
-fn settings_are_imported_or_named() {
+fn settings_are_imported_or_reported() {
     let (world, minio) = (World::new(1), configured());
     let plan = minio.accepting(&world, "event-target,event-rule");
     assert_eq!(items(plan.left_behind()), ["setting storage_class rrs", "setting subnet license"]);

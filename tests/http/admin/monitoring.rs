@@ -79,7 +79,7 @@ fn metrics_need_a_token() {
 }
 
 #[test]
-fn public_metrics_are_anybodys_by_page() {
+fn public_metrics_pages_need_no_credentials() {
     let world = World::with(1, None, true);
     for (path, text) in [
         ("/minio/v2/metrics/cluster", "of Cluster\n"),
@@ -133,7 +133,7 @@ fn requests_are_counted() {
 }
 
 #[test]
-fn a_client_that_leaves_is_counted() {
+fn a_request_is_counted_when_its_client_disconnects() {
     let world = world();
     let data = bytes(1 << 20);
     let pipe = world.connect();

@@ -89,7 +89,7 @@ fn every_request_is_traced_even_if_it_fails() {
 }
 
 #[test]
-fn onlookers_see_what_they_ask_for() {
+fn trace_subscribers_get_only_the_requests_that_match_their_filter() {
     let world = world();
     let views = ["s3=true", "internal=true", "s3=true&internal=true&err=true", "storage=true"];
     let views = views.map(|query| Subscriber::new(&world, query));
@@ -106,7 +106,7 @@ fn onlookers_see_what_they_ask_for() {
 }
 
 #[test]
-fn requests_are_noted_only_while_somebody_looks() {
+fn requests_are_traced_only_while_there_is_a_subscriber() {
     let world = world();
     assert!(!world.is_looked_on());
     let subscriber = Subscriber::new(&world, ALL);
@@ -139,7 +139,7 @@ fn audit(world: &World) -> Rc<RefCell<Vec<String>>> {
 }
 
 #[test]
-fn the_account_of_a_deletion_names_all_its_objects() {
+fn the_audit_entry_of_a_multi_object_delete_names_all_its_objects() {
     let world = world();
     let accounts = audit(&world);
     let body = b"<Delete><Object><Key>a</Key></Object><Object><Key>b</Key><VersionId>null</VersionId></Object></Delete>";
@@ -177,7 +177,7 @@ fn the_audit_log_shows_keys_unchanged_but_no_signature_of_a_url_that_was_encoded
 }
 
 #[test]
-fn an_account_of_each_request_is_sent() {
+fn an_audit_entry_is_sent_for_each_request() {
     let world = world();
     let accounts = audit(&world);
     let put =

@@ -85,7 +85,7 @@ fn ask_drive(world: &World, drive: u8, request: Request) -> Reply {
 
 #[test]
 #[ignore = "slow"]
-fn full_drives_refuse_objects_and_take_every_deletion() {
+fn full_drives_refuse_writes_and_accept_every_kind_of_delete() {
     let world = world(64);
     for bucket in ["/kept", "/empty"] {
         put(&world, bucket, b"");
@@ -170,7 +170,7 @@ fn parts_are_repaired_on_full_drives() {
 
 #[test]
 #[ignore = "slow"]
-fn ten_thousand_parts_go_within_minutes_of_their_object() {
+fn ten_thousand_parts_are_freed_within_minutes_of_deleting_their_object() {
     let world = world(1024);
     put_in_parts(&world, "stays", 20, b"part");
     world.simulation.run_for(MINUTES);
@@ -184,7 +184,7 @@ fn ten_thousand_parts_go_within_minutes_of_their_object() {
 }
 
 #[test]
-fn parts_go_with_their_version_and_no_sooner() {
+fn parts_are_freed_with_their_version_and_no_sooner() {
     let world = world(1024);
     put_in_parts(&world, "key", 20, b"overwritten");
     assert_eq!(world.ask("GET", "/bucket/key", &[], b"").status, 200);

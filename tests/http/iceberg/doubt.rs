@@ -32,7 +32,7 @@ fn commit_elsewhere(world: &World, name: &str) {
 }
 
 #[test]
-fn a_commit_of_another_catalog_stops_it_until_the_operator_takes_over() {
+fn a_commit_of_another_catalog_stops_maintenance_until_the_operator_takes_over() {
     for name in ["00008-0b9f3a52-7c1e-4d6a-8f20-5e4d3c2b1a09", "00002-b", "v8", "latest"] {
         let world = lake();
         let mut writer = old_table_with(&world, json!({}));
@@ -53,7 +53,7 @@ fn a_commit_of_another_catalog_stops_it_until_the_operator_takes_over() {
 }
 
 #[test]
-fn a_commit_of_another_catalog_in_a_hidden_metadata_folder_stops_it() {
+fn a_commit_of_another_catalog_in_a_hidden_metadata_folder_stops_maintenance() {
     for folder in ["a/_meta", "a/metadata/.files"] {
         let world = lake();
         old_table_with(&world, json!({"write.metadata.path": format!("s3://bucket/{folder}")}));
@@ -87,7 +87,7 @@ fn the_earlier_commits_of_an_imported_table_are_its_own() {
 }
 
 #[test]
-fn the_state_that_a_standby_has_stays_until_it_imports_again() {
+fn the_files_that_a_standby_has_imported_are_kept_until_it_imports_again() {
     let (primary, standby) = (lake(), other_site());
     let mut writer = old_table_with(&primary, json!({GRACE_PERIOD: "0"}));
     let is_needed = |key: &&String| !key.ends_with(".metadata.json");

@@ -148,7 +148,7 @@ fn removals_in_many_updates_equal_those_in_one() {
 }
 
 #[test]
-fn loads_that_nobody_reads_hold_one_copy_and_no_request_memory() {
+fn stalled_table_loads_share_one_copy_and_hold_no_request_memory() {
     const BYTES: usize = 3 << 20;
     let world = lake();
     register_history(&world, 5, BYTES);

@@ -52,7 +52,7 @@ fn stored_bytes(world: &World) -> u64 {
 }
 
 #[test]
-fn it_keeps_branches_and_tags_and_deletes_all_that_only_expired_snapshots_used() {
+fn maintenance_keeps_branches_and_tags_and_deletes_the_files_of_expired_snapshots() {
     let world = lake();
     let mut writer = old_table(&world);
     let tag =
@@ -103,7 +103,7 @@ fn the_next_run_finishes_the_deletions_of_one_that_was_interrupted() {
 }
 
 #[test]
-fn it_is_off_until_a_table_or_its_bucket_turns_it_on() {
+fn maintenance_is_off_until_a_table_or_its_bucket_turns_it_on() {
     let world = lake();
     let (writer, runner) = (old_table(&world), start_workers(&world));
     let mut kept = put_all(&world, &["a/README", "a/data/notes.txt", "a/other/x.parquet"]);
@@ -134,7 +134,7 @@ fn it_is_off_until_a_table_or_its_bucket_turns_it_on() {
 }
 
 #[test]
-fn the_file_of_a_failed_last_commit_goes_as_an_orphan() {
+fn the_file_of_a_failed_last_commit_is_deleted_as_an_orphan() {
     let world = lake();
     let first = root(&world).create(TABLE, Some("s3://bucket/a"))["metadata-location"].take();
     set_properties(&world, TABLE, &json!({"lost": "true"}));
@@ -175,7 +175,7 @@ fn the_former_metadata_file_can_be_registered_again_after_commits_to_the_registe
 }
 
 #[test]
-fn the_state_that_a_registration_has_replaced_goes_after_its_retention() {
+fn the_state_that_a_registration_has_replaced_is_deleted_after_its_retention() {
     let world = lake();
     let first = root(&world).create(TABLE, Some("s3://bucket/a"))["metadata-location"].take();
     set_properties(&world, TABLE, &json!({"lost": "true"}));
@@ -190,7 +190,7 @@ fn the_state_that_a_registration_has_replaced_goes_after_its_retention() {
 }
 
 #[test]
-fn it_changes_nothing_unless_it_can_read_every_manifest() {
+fn maintenance_changes_nothing_unless_it_can_read_every_manifest() {
     const BLOCK_END: &[u8] = b"0123456789abcdef";
     type Damage = fn(Vec<u8>) -> Option<Vec<u8>>;
     fn last_block(file: &[u8]) -> usize {
@@ -228,7 +228,7 @@ fn it_changes_nothing_unless_it_can_read_every_manifest() {
 }
 
 #[test]
-fn it_refuses_shared_files_and_settings_that_it_cannot_follow() {
+fn maintenance_refuses_shared_files_and_invalid_settings() {
     let world = lake();
     old_table(&world);
     for (name, value, reason) in [

@@ -14,7 +14,7 @@ fn with_object() -> (World, String) {
 }
 
 #[test]
-fn reads_weigh_conditions_as_documented() {
+fn reads_evaluate_preconditions_as_documented() {
     let (world, etag) = with_object();
     let cases: &[(&[(&str, &str)], u16)] = &[
         (&[("if-match", &etag)], 200),
@@ -56,7 +56,7 @@ fn reads_weigh_conditions_as_documented() {
 }
 
 #[test]
-fn copies_weigh_conditions_on_their_source_as_documented() {
+fn copies_evaluate_source_preconditions_as_documented() {
     let (world, etag) = with_object();
     let cases: &[(&[(&str, &str)], u16)] = &[
         (&[("x-amz-copy-source-if-match", &etag)], 200),
@@ -98,7 +98,7 @@ fn copies_weigh_conditions_on_their_source_as_documented() {
 type Write<'a> = &'a dyn Fn(&str, (&str, &str)) -> u16;
 
 #[test]
-fn every_write_keeps_its_condition() {
+fn puts_copies_and_completions_enforce_their_preconditions() {
     let (world, data_etag) = with_object();
     let put = |key: &str, condition: (&str, &str)| {
         world.ask("PUT", &format!("/bucket/{key}"), &[condition], b"data").status
@@ -167,7 +167,7 @@ fn a_refusal_names_the_condition_that_does_not_hold() {
 }
 
 #[test]
-fn deletions_keep_their_condition() {
+fn deletes_enforce_their_preconditions() {
     let (world, etag) = with_object();
     let delete = |headers: &[(&str, &str)]| world.ask("DELETE", "/bucket/key", headers, b"");
     refused(&delete(&[("if-match", OTHER)]), 412, "PreconditionFailed");
@@ -186,7 +186,7 @@ fn deletions_keep_their_condition() {
 }
 
 #[test]
-fn answers_take_the_headers_that_a_request_chooses() {
+fn query_parameters_override_response_headers() {
     let (world, _) = with_object();
     let target = "/bucket/key?response-cache-control=no-cache\
         &response-content-disposition=attachment%3B%20filename%3D%22a.txt%22\

@@ -71,7 +71,7 @@ const TAGS: &[u8] = b"<Tagging><TagSet><Tag><Key>a</Key><Value>b</Value></Tag></
 const SOURCE: &[(&str, &str)] = &[("x-amz-copy-source", "/bucket/key")];
 
 #[test]
-fn a_changed_policy_binds_at_once_and_goes_with_its_bucket() {
+fn a_policy_change_applies_at_once_and_the_policy_is_deleted_with_its_bucket() {
     let world = world();
     put(&world, "/bucket/key");
     let get = || world.ask_unsigned("GET", "/bucket/key", &[], b"");
@@ -97,7 +97,7 @@ fn a_changed_policy_binds_at_once_and_goes_with_its_bucket() {
 
 /// A known class: a policy that did not parse was taken for an empty one, without its denials.
 #[test]
-fn a_policy_that_is_not_understood_is_no_permission() {
+fn an_unparsable_bucket_policy_grants_nothing() {
     let world = world();
     put(&world, "/bucket/key");
     let kept = Bytes::from_static(b"{\"Version\": \"2030-01-01\", \"Statement\": []}");
@@ -124,7 +124,7 @@ fn root_is_never_locked_out() {
 
 /// A known class: a batch was let in by one of its keys, or by none.
 #[test]
-fn each_key_of_a_batch_is_decided_about_by_itself() {
+fn each_key_of_a_multi_object_delete_is_authorized_separately() {
     let world = world();
     let keys = ["free/1", "kept/1", "free/2", "kept/2"];
     keys.iter().for_each(|key| put(&world, &format!("/bucket/{key}")));
@@ -158,7 +158,7 @@ fn each_key_of_a_batch_is_decided_about_by_itself() {
 /// A known class: a copy read what its sender may not read, by a source in another bucket or written
 /// otherwise than the policy writes it.
 #[test]
-fn a_copy_reads_its_source_with_the_rights_of_who_asks() {
+fn a_copy_reads_its_source_with_the_callers_permissions() {
     let world = world();
     assert_eq!(world.ask("PUT", "/private", &[], b"").status, 200);
     put(&world, "/private/secret/a");
@@ -189,7 +189,7 @@ fn a_copy_reads_its_source_with_the_rights_of_who_asks() {
 }
 
 #[test]
-fn a_missing_key_is_revealed_to_those_who_may_list() {
+fn a_missing_key_is_revealed_only_to_callers_with_list_permission() {
     let world = world();
     set(&world, "bucket", &[allow("s3:GetObject*"), allow("s3:PutObject")]);
     for (method, target) in [
@@ -217,7 +217,7 @@ fn a_missing_key_is_revealed_to_those_who_may_list() {
 
 /// A known class: links to public objects that make a browser take them for something else.
 #[test]
-fn nobody_unknown_chooses_the_headers_of_an_answer() {
+fn anonymous_requests_cannot_override_response_headers() {
     let world = world();
     put(&world, "/bucket/key");
     set(&world, "bucket", &[allow("s3:GetObject")]);
@@ -227,7 +227,7 @@ fn nobody_unknown_chooses_the_headers_of_an_answer() {
 }
 
 #[test]
-fn users_see_and_make_the_buckets_they_may() {
+fn users_list_and_create_only_the_buckets_that_policies_allow() {
     let world = world();
     for bucket in ["carols-1", "open", "shut"] {
         assert_eq!(world.ask("PUT", &format!("/{bucket}"), &[], b"").status, 200);
@@ -256,7 +256,7 @@ fn users_see_and_make_the_buckets_they_may() {
 }
 
 #[test]
-fn a_policy_is_put_got_and_deleted() {
+fn a_bucket_policy_can_be_set_read_and_deleted() {
     let world = world();
     refused(&world.ask("GET", "/bucket?policy", &[], b""), 404, "NoSuchBucketPolicy");
     refused(&world.ask("GET", "/absent?policy", &[], b""), 404, "NoSuchBucket");

@@ -164,7 +164,7 @@ fn nothing_is_compressed_during_an_upgrade_or_encrypted_without_consent() {
 }
 
 #[test]
-fn a_range_of_an_object_that_is_overwritten_is_of_one_of_both() {
+fn a_range_read_during_an_overwrite_gets_the_old_or_the_new_data() {
     let world = compressing();
     world.delay_requests(Duration::from_millis(1));
     let bodies = [15, 31].map(|mask| compressible(400_000, mask));

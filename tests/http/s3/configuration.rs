@@ -29,7 +29,7 @@ fn policy(world: &World, text: &str) -> Response {
 }
 
 #[test]
-fn configuration_comes_and_goes_with_its_bucket() {
+fn bucket_configurations_are_set_read_and_deleted_with_their_bucket() {
     let world = world();
     let cors = b"<CORSConfiguration><CORSRule><AllowedOrigin>*</AllowedOrigin>\
         <AllowedMethod>GET</AllowedMethod></CORSRule></CORSConfiguration>";
@@ -128,7 +128,7 @@ fn by_every_way(world: &World, acl: &str) -> Vec<Response> {
 }
 
 #[test]
-fn acls_of_others_can_be_blocked() {
+fn public_access_block_and_object_ownership_can_reject_acls() {
     let world = world();
     assert_eq!(world.ask("PUT", "/bucket/key", &[], b"data").status, 200);
     let statuses = |acl: &str| -> Vec<u16> {
@@ -194,7 +194,7 @@ fn preflight(world: &World, origin: &str, method: &str, headers: &str) -> Respon
 }
 
 #[test]
-fn pages_are_let_in_by_the_rules_of_the_bucket() {
+fn a_buckets_cors_rules_override_those_of_the_server() {
     let world = world();
     assert_eq!(world.ask("PUT", "/bucket/key", &[], b"data").status, 200);
     let none = (200, String::new(), String::new());

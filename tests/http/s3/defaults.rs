@@ -46,7 +46,7 @@ fn unset_configurations_get_s3_responses() {
 }
 
 #[test]
-fn what_is_not_set_can_be_removed_and_not_set() {
+fn an_unsupported_configuration_can_be_deleted_but_not_set() {
     let world = world();
     assert_eq!(world.ask("DELETE", "/bucket?website", &[], b"").status, 204);
     refused(&world.ask("DELETE", "/absent?website", &[], b""), 404, "NoSuchBucket");

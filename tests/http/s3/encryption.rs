@@ -84,7 +84,7 @@ fn check(world: &World, name: &str, headers: &Headers, body: &[u8]) {
 }
 
 #[test]
-fn objects_of_every_size_come_back_and_are_not_on_the_drives() {
+fn objects_of_every_size_are_readable_and_not_stored_in_plaintext() {
     let (world, own) = (keyed(), key(1));
     let own = bringing(CUSTOMER, &own);
     // With the record, in journals, in extents.
@@ -120,7 +120,7 @@ fn objects_of_every_size_come_back_and_are_not_on_the_drives() {
 }
 
 #[test]
-fn a_body_that_is_not_what_was_said_is_refused_as_any_other() {
+fn an_encrypted_put_with_a_wrong_digest_is_refused() {
     let world = keyed();
     let (body, md5) = (bytes(100_000), content_md5(b"other"));
     refused(
@@ -167,7 +167,7 @@ fn an_sse_c_object_reveals_nothing_without_its_key() {
 }
 
 #[test]
-fn what_cannot_be_honoured_is_refused_and_repeats_no_key() {
+fn invalid_encryption_requests_are_refused_without_echoing_the_key() {
     let (keyed, own) = (keyed(), key(1));
     let own = bringing(CUSTOMER, &own);
     let (short, other_md5) = (BASE64.encode([1; 31]), content_md5(b"other"));
@@ -258,7 +258,7 @@ fn parts_are_encrypted_as_their_upload_is() {
 }
 
 #[test]
-fn a_copy_is_encrypted_as_it_asks_and_so_keys_are_changed() {
+fn a_copy_gets_the_requested_encryption_and_can_change_keys() {
     let (world, one, other) = (keyed(), key(1), key(2));
     let (body, source) = (bytes(200_000), [("x-amz-copy-source", "bucket/key")]);
     let context = BASE64.encode(br#"{"project":"lake"}"#);
@@ -286,7 +286,7 @@ fn a_copy_is_encrypted_as_it_asks_and_so_keys_are_changed() {
 }
 
 #[test]
-fn the_default_of_a_bucket_holds_for_every_way_in() {
+fn default_encryption_applies_to_every_kind_of_write() {
     let (world, body) = (keyed(), bytes(1000));
     put(&world, "before", &[], &body);
     good(set_default(&world, &by_default("<SSEAlgorithm>AES256</SSEAlgorithm>")));
@@ -358,7 +358,7 @@ fn default_encryption_is_returned_as_it_was_set() {
 }
 
 #[test]
-fn a_master_key_changes_without_a_loss_and_a_wrong_one_changes_nothing() {
+fn rotating_the_master_key_loses_nothing_and_a_wrong_key_changes_nothing() {
     let world = keyed();
     good(set_default(&world, &by_default("<SSEAlgorithm>AES256</SSEAlgorithm>")));
     put(&world, "key", &[], b"data");
@@ -382,7 +382,7 @@ fn a_master_key_changes_without_a_loss_and_a_wrong_one_changes_nothing() {
 }
 
 #[test]
-fn a_bucket_can_block_customer_keys() {
+fn a_bucket_can_block_sse_c() {
     let (world, own) = (keyed(), key(1));
     let own = bringing(CUSTOMER, &own);
     let blocked = |name| {
@@ -418,7 +418,7 @@ fn a_bucket_can_block_customer_keys() {
 }
 
 #[test]
-fn checksums_under_a_customer_key_are_shown_only_with_the_key() {
+fn checksums_of_an_sse_c_object_are_shown_only_with_its_key() {
     let (world, own) = (keyed(), key(1));
     let own = bringing(CUSTOMER, &own);
     let (name, crc) = ("x-amz-checksum-crc32", crc32(b"data"));

@@ -75,7 +75,7 @@ fn short(documents: &[Value]) -> String {
 }
 
 #[test]
-fn every_way_to_an_object_has_its_event() {
+fn every_object_operation_emits_its_event() {
     let world = world();
     let arrived = hook(&world);
     assert_eq!(set(&world, &rule(ARN, ALL)).status, 200);
@@ -127,7 +127,7 @@ fn every_way_to_an_object_has_its_event() {
 }
 
 #[test]
-fn a_document_tells_of_the_object_and_proves_nothing() {
+fn an_event_describes_the_object_and_contains_no_secrets() {
     let world = world();
     let arrived = hook(&world);
     set(&world, &rule(ARN, ALL));
@@ -186,7 +186,7 @@ fn a_document_has_the_storage_class_and_the_length_of_the_response() {
 }
 
 #[test]
-fn rules_bind_once_they_are_answered() {
+fn rules_take_effect_as_soon_as_they_are_acknowledged() {
     let world = world();
     let arrived = hook(&world);
     let rules = rule(ARN, &filter("prefix", "a")) + &rule(ARN, &filter("suffix", "z"));
@@ -230,7 +230,7 @@ fn wrong_rules_are_refused() {
 }
 
 #[test]
-fn nothing_is_taken_that_an_earlier_release_would_pass_over() {
+fn rules_and_listeners_are_refused_until_all_nodes_are_upgraded() {
     let world = World::over(TestStore::new(1, NOW_MS.cast_signed()), false, |_| ());
     world.adjust(&TARGET);
     done(&world, "PUT", "/bucket", "");
@@ -241,7 +241,7 @@ fn nothing_is_taken_that_an_earlier_release_would_pass_over() {
 }
 
 #[test]
-fn a_wrong_variable_is_passed_over_and_a_wrong_setting_refused() {
+fn an_invalid_variable_is_ignored_and_an_invalid_setting_is_refused() {
     let world = world();
     world.adjust(&[TARGET[0], ("MINIO_NOTIFY_WEBHOOK_ENDPOINT_odd", "nowhere")]);
     assert_eq!(ask(&world, ROOT, "GET", "info").document["sqsARN"], json!([ARN]));
@@ -251,7 +251,7 @@ fn a_wrong_variable_is_passed_over_and_a_wrong_setting_refused() {
 }
 
 #[test]
-fn a_target_of_events_is_tried_when_it_is_set() {
+fn an_event_target_is_tested_when_it_is_configured() {
     let (world, directory) = (world(), tempfile::tempdir().expect("a directory"));
     let set = |text: &str| put_text(&world, ("PUT", "set-config-kv"), text);
     std::fs::write(directory.path().join("file"), "").expect("written");
@@ -276,7 +276,7 @@ fn a_target_of_events_is_tried_when_it_is_set() {
 }
 
 #[test]
-fn a_target_that_takes_no_connection_is_offline_before_its_first_event() {
+fn an_unreachable_target_is_reported_offline_before_its_first_event() {
     let world = world();
     world.adjust(&[
         ("MINIO_NOTIFY_WEBHOOK_ENDPOINT_dead", "http://dead.example"),
@@ -311,7 +311,7 @@ fn a_write_right_after_a_start_waits_for_the_targets() {
 }
 
 #[test]
-fn every_request_right_after_a_start_goes_by_the_stored_settings() {
+fn requests_right_after_a_start_wait_for_the_stored_settings() {
     let world = world();
     let _arrived = hook(&world);
     restarted(&world, || ());
@@ -407,7 +407,7 @@ fn heard(world: &World, pipe: &Pipe) -> String {
 }
 
 #[test]
-fn listeners_hear_what_they_ask_for() {
+fn listeners_get_only_the_events_that_match_their_filter() {
     let world = world();
     world.adjust(&[("MINIO_API_REQUESTS_MAX", "1")]);
     let listen = |target| {
@@ -435,7 +435,7 @@ fn listeners_hear_what_they_ask_for() {
 }
 
 #[test]
-fn listening_ends_with_the_right_to_it() {
+fn a_listener_is_disconnected_when_its_permission_is_revoked() {
     const USER: (&str, &str) = ("listener", "a long secret");
     const QUERY: &str = "events=s3%3AObjectCreated%3APut";
     let policy = json!({"Version": "2012-10-17", "Statement": [{
@@ -468,7 +468,7 @@ fn listening_ends_with_the_right_to_it() {
 }
 
 #[test]
-fn a_listener_to_all_buckets_hears_nothing_of_those_that_are_denied() {
+fn a_listener_on_all_buckets_gets_no_events_of_denied_buckets() {
     const USER: (&str, &str) = ("listener", "a long secret");
     let (world, user) = (world(), json!({"secretKey": USER.1, "status": "enabled"}));
     put_sealed(&world, ROOT, ("PUT", "add-user?accessKey=listener"), &user).is_done();
@@ -490,7 +490,7 @@ fn a_listener_to_all_buckets_hears_nothing_of_those_that_are_denied() {
 }
 
 #[test]
-fn a_core_takes_so_many_listeners() {
+fn a_core_limits_its_number_of_listeners() {
     const TARGET: &str = "/bucket?events=s3:ObjectCreated:*";
     let world = world();
     let listen = || world.begin("GET", TARGET, &[], b"");
@@ -503,7 +503,7 @@ fn a_core_takes_so_many_listeners() {
 }
 
 #[test]
-fn the_last_rules_hold_without_a_wait_while_drives_tell_none() {
+fn cached_rules_are_used_after_one_wait_while_the_drives_hang() {
     let world = world();
     world.adjust(&TARGET);
     set(&world, &rule(ARN, CREATED));

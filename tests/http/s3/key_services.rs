@@ -220,7 +220,7 @@ fn objects_of_the_master_key_move_under_the_default_key() {
 }
 
 #[test]
-fn a_key_leaves_only_what_is_marked_as_old() {
+fn objects_are_rewrapped_only_from_a_key_that_is_marked_as_old() {
     const RENAMED: Variables = &[("MINIO_KMS_VAULT_KEY_NAME", "tenant")];
     const OLD_NAME: Variables = &[("BASALT_KMS_KEY_NAME_OLD", "default")];
     for (wrapping, variables, moves) in [

@@ -27,7 +27,7 @@ fn the_slash_is_part_of_the_key_by_default() {
 }
 
 #[test]
-fn every_request_that_names_a_key_drops_it() {
+fn every_request_that_names_a_key_drops_its_leading_slash() {
     let world = compatible();
     for key in ["/a", "//b", "/c//d", "//e//", "%2Ff"] {
         assert_eq!(world.ask("PUT", &format!("/bucket/{key}"), &[], b"").status, 200, "{key}");
@@ -69,7 +69,7 @@ fn a_replica_with_a_slash_is_refused_and_replaces_no_other_object() {
 }
 
 #[test]
-fn a_slash_passes_no_denial() {
+fn a_leading_slash_does_not_bypass_a_denial() {
     let world = compatible();
     let policy = r#"{"Version": "2012-10-17", "Statement": [
         {"Effect": "Allow", "Principal": "*", "Action": "s3:*", "Resource": "arn:aws:s3:::bucket/*"},

@@ -32,7 +32,7 @@ fn rules_that_would_not_be_honoured_are_refused() {
 }
 
 #[test]
-fn a_rule_that_takes_all_versions_keeps_a_lock_away() {
+fn a_rule_that_expires_all_versions_prevents_enabling_object_lock() {
     let world = world();
     let enabled = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
     let lock = b"<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>";
@@ -44,7 +44,7 @@ fn a_rule_that_takes_all_versions_keeps_a_lock_away() {
 }
 
 #[test]
-fn answers_tell_when_an_object_expires() {
+fn responses_report_when_an_object_expires() {
     let (world, tagged) = (world(), [("x-amz-tagging", "a=b")]);
     assert_eq!(set(&world, &format!("<Filter>{TAG}</Filter>{DAY}")).status, 200);
     let id = begin(&world, "parts", &tagged);
@@ -71,7 +71,7 @@ fn answers_tell_when_an_object_expires() {
 }
 
 #[test]
-fn what_is_set_side_by_side_is_all_kept() {
+fn concurrently_set_bucket_configurations_are_all_kept() {
     let (world, rules) = (world(), document(DAY));
     let versioning = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
     let mut requests = vec![("PUT", "/bucket?lifecycle", &[][..], &rules[..]); 2];

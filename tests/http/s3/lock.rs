@@ -33,7 +33,7 @@ fn allow(world: &World, actions: &str, condition: &str) {
 }
 
 #[test]
-fn every_way_to_write_gives_what_was_asked_or_the_default() {
+fn every_kind_of_write_gets_the_requested_lock_or_the_default_retention() {
     let world = locked();
     put(&world, &[HOLD]);
     assert_eq!(set_default(&world, "<Years>1</Years>").status, 200);
@@ -62,7 +62,7 @@ fn every_way_to_write_gives_what_was_asked_or_the_default() {
 }
 
 #[test]
-fn governance_alone_gives_way_and_only_to_who_says_so_and_may() {
+fn only_governance_mode_can_be_bypassed_and_only_with_header_and_permission() {
     let world = locked();
     for (protection, gives_way) in [
         (&[(MODE, "GOVERNANCE"), UNTIL][..], true),
@@ -95,7 +95,7 @@ fn governance_alone_gives_way_and_only_to_who_says_so_and_may() {
 }
 
 #[test]
-fn a_bucket_with_lock_keeps_versions_and_is_not_forced() {
+fn a_bucket_with_object_lock_refuses_to_suspend_versioning_or_force_delete() {
     let world = locked();
     put(&world, &[]);
     for inner in [
@@ -113,7 +113,7 @@ fn a_bucket_with_lock_keeps_versions_and_is_not_forced() {
 }
 
 #[test]
-fn policies_bound_a_retention_and_hide_it() {
+fn policies_can_limit_a_retention_and_hide_it() {
     let world = locked();
     let days = r#", "Condition": {"NumericLessThanEquals": {"s3:object-lock-remaining-retention-days": 10}}"#;
     allow(&world, r#""s3:PutObject", "s3:PutObjectRetention""#, days);
@@ -134,7 +134,7 @@ fn policies_bound_a_retention_and_hide_it() {
 }
 
 #[test]
-fn a_protection_that_cannot_be_given_fails_the_write() {
+fn an_invalid_retention_or_legal_hold_fails_the_write() {
     refused(&world().ask("PUT", "/bucket/key", &[HOLD], b""), 400, "InvalidRequest");
     let world = locked();
     for (headers, status) in [

@@ -51,7 +51,7 @@ const FORMS: [&str; 3] = [
 ];
 
 #[test]
-fn buckets_come_and_go() {
+fn buckets_are_created_listed_and_deleted() {
     let world = world();
     let again = world.ask("PUT", "/bucket", &[], b"");
     refused(&again, 409, "BucketAlreadyOwnedByYou");
@@ -101,7 +101,7 @@ fn objects_of_every_size_come_back_as_they_were() {
 }
 
 #[test]
-fn every_form_of_payload_arrives() {
+fn every_payload_encoding_is_accepted() {
     let world = world();
     for form in FORMS {
         for (length, chunk) in [(0, 1), (10, 3), (200_000, 65536), (2_000_000, 8192)] {
@@ -127,7 +127,7 @@ fn every_form_of_payload_arrives() {
 }
 
 #[test]
-fn what_does_not_verify_never_becomes_visible() {
+fn a_body_that_fails_verification_never_becomes_visible() {
     let world = world();
     assert_eq!(world.ask("PUT", "/bucket/key", &[], b"before").status, 200);
     for length in [10, 200_000] {
@@ -166,7 +166,7 @@ fn what_does_not_verify_never_becomes_visible() {
 }
 
 #[test]
-fn a_signed_body_is_taken_in_every_way_of_staging() {
+fn signed_bodies_of_every_size_are_accepted() {
     let world = world();
     for length in [0, 1, 4096, 50_001, 5_000_001] {
         let data = bytes(length);
@@ -228,7 +228,7 @@ fn many_keys_are_deleted_at_once() {
 }
 
 #[test]
-fn listings_go_from_page_to_page() {
+fn listings_are_paginated() {
     let world = world();
     for key in ["a", "a/b", "b/1", "b/2", "c%01%20d", "e"] {
         assert_eq!(world.ask("PUT", &format!("/bucket/{key}"), &[], b"x").status, 200, "{key}");
@@ -262,7 +262,7 @@ fn listings_go_from_page_to_page() {
 }
 
 #[test]
-fn an_upload_in_parts_becomes_one_object() {
+fn a_multipart_upload_becomes_one_object() {
     let world = world();
     let algorithm = [("x-amz-checksum-algorithm", "CRC32"), ("x-amz-checksum-type", "FULL_OBJECT")];
     let created = world.ask("POST", "/bucket/big?uploads", &algorithm, b"");
@@ -321,7 +321,7 @@ fn object_attributes_are_returned() {
 }
 
 #[test]
-fn pages_of_allowed_origins_are_let_in() {
+fn cors_requests_are_allowed_only_from_configured_origins() {
     let world = world();
     let ask = |origin: &str, method: &str| {
         let preflight = TestRequest::new("OPTIONS", "/bucket/key", "").without("x-amz-date");
@@ -388,7 +388,7 @@ fn the_host_may_name_the_bucket() {
 }
 
 #[test]
-fn heads_beyond_s3s_limits_are_refused_in_its_words() {
+fn request_heads_beyond_s3s_limits_get_s3s_error_codes() {
     let world = world();
     let long = "v".repeat(9 << 10);
     let answer = world.ask("PUT", "/bucket/key", &[("cache-control", &long)], b"x");
@@ -498,7 +498,7 @@ fn a_client_that_waits_for_100_gets_it_or_a_closed_connection() {
 }
 
 #[test]
-fn a_refused_body_is_read_if_its_end_is_near() {
+fn a_refused_request_keeps_its_connection_only_if_little_of_its_body_remains() {
     let world = world();
     let pipe = world.connect();
     let put = TestRequest::new("PUT", "/absent/key", "UNSIGNED-PAYLOAD").sign();
@@ -530,7 +530,7 @@ fn lost_drives_are_reported_as_such() {
 }
 
 #[test]
-fn nothing_is_answered_without_a_signature_but_health() {
+fn unsigned_requests_are_denied_outside_the_exact_health_endpoints() {
     let world = world();
     for (method, target) in [
         ("GET", "/"),
@@ -547,7 +547,7 @@ fn nothing_is_answered_without_a_signature_but_health() {
 }
 
 #[test]
-fn a_request_says_for_which_host_it_is() {
+fn http_1_1_needs_a_host_and_an_absolute_target_overrides_the_header() {
     let world = world();
     assert_eq!(world.ask("PUT", "/bucket/key", &[], b"data").status, 200);
     let send = |wire: &str| {

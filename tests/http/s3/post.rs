@@ -21,7 +21,7 @@ fn the_expiration_may_have_a_space_for_the_t() {
 }
 
 #[test]
-fn a_form_becomes_an_object() {
+fn a_post_upload_creates_an_object() {
     let world = world();
     for length in [0, 10, 100_000, 5_000_000] {
         let data = bytes(length);
@@ -46,7 +46,7 @@ fn a_form_becomes_an_object() {
 }
 
 #[test]
-fn a_form_chooses_its_answer() {
+fn a_post_upload_chooses_its_success_status_or_redirect() {
     let world = world();
     let with = |name: &str, value: &str| TestForm::new("k&é", b"x").with(name, value).sign();
     for (status, expected) in [("200", 200), ("201", 201), ("204", 204), ("404", 204)] {
@@ -73,7 +73,7 @@ fn a_form_chooses_its_answer() {
 }
 
 #[test]
-fn what_the_policy_does_not_allow_is_refused() {
+fn a_post_upload_that_is_invalid_or_violates_its_policy_is_refused() {
     let world = world();
     let form = || TestForm::new("key", b"data");
     let refusals = [
@@ -105,7 +105,7 @@ fn what_the_policy_does_not_allow_is_refused() {
 }
 
 #[test]
-fn a_form_that_was_changed_is_refused() {
+fn a_tampered_post_upload_is_refused() {
     let world = world();
     let signed = TestForm::new("key", b"data").sign();
     let spoil = |name: &str, value: &str| signed.spoiled(name, value).send(&world);
@@ -142,7 +142,7 @@ fn a_form_that_was_changed_is_refused() {
 }
 
 #[test]
-fn a_form_may_be_signed_by_version_2() {
+fn a_post_upload_may_use_signature_version_2() {
     let world = world();
     let signed = TestForm::new("key", b"data").with("acl", "private").sign_2();
     assert_eq!(signed.send(&world).status, 204);
@@ -165,7 +165,7 @@ fn a_form_may_be_signed_by_version_2() {
 }
 
 #[test]
-fn a_form_brings_tags_and_checksums() {
+fn a_post_upload_can_set_tags_and_checksums() {
     let world = world();
     let tags = "<Tagging><TagSet><Tag><Key>a</Key><Value>1</Value></Tag></TagSet></Tagging>";
     let form = TestForm::new("key", b"data")
@@ -179,7 +179,7 @@ fn a_form_brings_tags_and_checksums() {
 }
 
 #[test]
-fn a_form_may_omit_a_field_that_may_be_empty() {
+fn a_post_upload_may_omit_a_field_that_may_be_empty() {
     let world = world();
     let status =
         |condition| TestForm::new("key", b"data").condition(condition).sign().send(&world).status;

@@ -21,7 +21,7 @@ fn extended(request: &TestRequest, parameter: &str) -> TestRequest {
 
 /// boto3 writes the headers that it signed into a link.
 #[test]
-fn a_link_may_hold_the_headers_that_it_signed() {
+fn a_presigned_url_may_carry_its_signed_headers_as_query_parameters() {
     let world = world();
     let signed = request("PUT", "/bucket/key")
         .with("content-type", "text/plain")
@@ -39,7 +39,7 @@ fn a_link_may_hold_the_headers_that_it_signed() {
 }
 
 #[test]
-fn a_signed_digest_binds_the_body() {
+fn a_signed_content_md5_is_checked_against_the_body() {
     let world = world();
     let put = request("PUT", "/bucket/key").with("content-md5", "jXd/OF09/siBXSD3SWAm3A==");
     assert_eq!(world.send(&put.clone().sign_2(), b"data").status, 200);

@@ -27,7 +27,7 @@ fn pairs(pairs: &[(&str, &str)]) -> Vec<(String, String)> {
 }
 
 #[test]
-fn tags_change_and_the_object_stays_what_it_is() {
+fn changing_tags_leaves_the_object_unchanged() {
     let world = world();
     // None, copies that travel with the record, small shards, and runs of their own.
     for length in [0, 5000, 100_000, 3_000_000] {
@@ -82,7 +82,7 @@ fn a_tagged_object_survives_the_drives_that_may_be_lost() {
 }
 
 #[test]
-fn tags_come_with_uploads_and_copies() {
+fn multipart_uploads_and_copies_set_tags() {
     let world = world();
     let begun = world.ask("POST", "/bucket/key?uploads", &[("x-amz-tagging", "a=1")], b"");
     let id = begun.element("UploadId").to_owned();
@@ -191,7 +191,7 @@ fn upkeep(world: &World, key: &str) {
 }
 
 #[test]
-fn a_drive_that_missed_something_is_caught_up_and_frees_nothing_that_is_needed() {
+fn a_drive_that_missed_a_put_or_tags_is_healed_and_frees_no_needed_data() {
     let world = world();
     for length in [5000, 100_000, 3_000_000] {
         for (misses_put, misses_tags) in [(true, false), (false, true), (true, true)] {
@@ -227,7 +227,7 @@ fn a_drive_that_missed_something_is_caught_up_and_frees_nothing_that_is_needed()
 /// The bytes of a small object travel with its record, and go with it: whoever had read that looks again.
 #[test]
 #[ignore = "slow"]
-fn tags_that_change_all_the_time_hold_nobody_up() {
+fn concurrent_tag_changes_fail_no_request() {
     for seed in 0..20 {
         let world = World::new(seed);
         assert_eq!(world.ask("PUT", "/bucket", &[], b"").status, 200);

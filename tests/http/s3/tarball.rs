@@ -59,7 +59,7 @@ fn each_file_becomes_an_object() {
 }
 
 #[test]
-fn tarballs_come_packed() {
+fn compressed_tarballs_are_extracted() {
     let world = world();
     let content = bytes(300_000);
     let tarball = |name: &str| tar(&[(b'0', name, &content), (b'0', &format!("{name}2"), b"2")]);
@@ -114,7 +114,7 @@ fn an_entry_has_headers_of_its_own() {
 }
 
 #[test]
-fn nothing_leads_out_of_a_tarball() {
+fn entries_cannot_escape_the_prefix_by_path_traversal() {
     for name in ["../out", "a/../../out", "a/../.."] {
         let world = world();
         let tarball = tar(&[(b'0', "before", b""), (b'0', name, b""), (b'0', "after", b"")]);
@@ -132,7 +132,7 @@ fn nothing_leads_out_of_a_tarball() {
 }
 
 #[test]
-fn each_object_is_decided_about() {
+fn each_extracted_object_is_authorized_separately() {
     let world = world();
     assert_eq!(world.ask("PUT", "/carols", &[], b"").status, 200);
     let policy = r#"{"Version": "2012-10-17", "Statement": {"Effect": "Allow", "Principal": "*",
@@ -154,7 +154,7 @@ fn each_object_is_decided_about() {
 }
 
 #[test]
-fn what_is_no_tarball_is_refused() {
+fn an_invalid_tarball_is_refused() {
     let world = world();
     let whole = tar(&[(b'0', "file", &bytes(2000))]);
     let mut damaged = whole.clone();
@@ -174,7 +174,7 @@ fn what_is_no_tarball_is_refused() {
 }
 
 #[test]
-fn without_being_asked_nothing_is_unpacked() {
+fn a_tarball_is_extracted_only_on_request() {
     let world = world();
     let tarball = tar(&[(b'0', "file", b"content")]);
     // By this header MinIO's clients ask to read what is in a zip.

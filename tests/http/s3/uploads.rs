@@ -282,7 +282,7 @@ fn parts_that_a_manifest_lists_go_with_their_object_and_not_before() {
 
 #[test]
 #[ignore = "slow"]
-fn who_reads_an_object_gets_all_of_its_parts_though_it_is_gone() {
+fn a_running_read_gets_all_parts_of_a_deleted_or_overwritten_object() {
     let data = bytes(PART_BYTES);
     for (count, end) in [(3, "DELETE"), (3, "PUT"), (17, "DELETE"), (17, "PUT")] {
         let world = world();
@@ -321,7 +321,7 @@ fn who_reads_an_object_gets_all_of_its_parts_though_it_is_gone() {
 }
 
 #[test]
-fn a_completion_is_held_to_what_it_states() {
+fn a_completion_is_checked_against_its_stated_size_and_checksum() {
     let world = world();
     let id = begin(&world, "key", &[("x-amz-checksum-algorithm", "CRC32")]);
     let parts = [(1, put_part(&world, "key", &id, 1, b"data"))];
@@ -383,7 +383,7 @@ fn takes_parts(world: &World, target: &str) -> bool {
 }
 
 #[test]
-fn a_completion_that_was_cut_off_is_completed() {
+fn the_sweep_finishes_an_interrupted_completion() {
     let world = world();
     let data = bytes(100_000);
     let mut cut_off = 0;
@@ -419,7 +419,7 @@ fn a_completion_that_was_cut_off_is_completed() {
 
 /// The record of a completion is made before versions are kept, and decided afterwards.
 #[test]
-fn a_completion_that_was_cut_off_keeps_what_versions_were_enabled_for() {
+fn an_interrupted_completion_keeps_the_old_version_if_versioning_is_enabled_later() {
     let enabled = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
     let data = bytes(100_000);
     let mut cut_off = 0;

@@ -183,7 +183,7 @@ fn versions_in_the_middle_can_be_removed() {
 }
 
 #[test]
-fn there_is_one_null_version() {
+fn a_key_has_at_most_one_null_version() {
     let world = world();
     assert_eq!(put(&world, "key", b"before"), "");
     assert_eq!(get(&world, "key").header("x-amz-version-id"), "");
@@ -246,7 +246,7 @@ fn an_object_that_was_deleted_before_does_not_come_back() {
 }
 
 #[test]
-fn a_listing_of_versions_is_whole_in_pages_of_any_size() {
+fn a_listing_of_versions_is_complete_in_pages_of_any_size() {
     let world = world();
     put(&world, "a/1", b"null");
     put(&world, "b", b"null");
@@ -439,7 +439,7 @@ fn conditions_are_judged_on_the_current_version() {
 }
 
 #[test]
-fn an_upload_in_parts_makes_a_version() {
+fn a_multipart_upload_creates_a_version() {
     let world = versioned();
     let before = put(&world, "key", b"before");
     let part = bytes(5 << 20);
@@ -485,7 +485,7 @@ fn an_upload_in_parts_makes_a_version() {
 }
 
 #[test]
-fn what_is_listed_can_be_deleted_page_by_page() {
+fn versions_can_be_deleted_while_they_are_listed_page_by_page() {
     for document in [None, Some(ENABLED), Some(SUSPENDED)] {
         let world = world();
         for key in ["a", "b", "c"] {

@@ -182,7 +182,7 @@ fn sessions_end_with_their_token_and_with_their_provider() {
 }
 
 #[test]
-fn tokens_name_policies_and_policies_ask_about_tokens() {
+fn token_claims_select_policies_and_fill_policy_variables_and_conditions() {
     let (world, provider) = begin();
     set_up(&world, "claim_prefix=s3_");
     let own = json!({"Version": "2012-10-17", "Statement": {
@@ -216,7 +216,7 @@ fn tokens_name_policies_and_policies_ask_about_tokens() {
 /// Known classes, each by its naive form: algorithms that the token chooses, tokens of and for others, tokens of the
 /// past and the future, and those that look like a sign-in and are none.
 #[test]
-fn nobody_else_is_let_in() {
+fn invalid_expired_and_forged_tokens_are_refused() {
     let (world, provider) = begin();
     set_up(&world, "");
     let policy = json!({"policy": "consoleAdmin"});
@@ -293,7 +293,7 @@ fn nobody_else_is_let_in() {
 }
 
 #[test]
-fn keys_are_fetched_now_and_then() {
+fn a_providers_signing_keys_are_cached_and_refreshed() {
     let (world, provider) = begin();
     set_up(&world, "");
     let token = || provider.token(&json!({"policy": "readonly"}));
@@ -328,7 +328,7 @@ fn keys_are_fetched_now_and_then() {
 }
 
 #[test]
-fn userinfo_is_of_whoever_the_token_is_of() {
+fn userinfo_must_have_the_same_subject_as_the_token() {
     let (world, provider) = begin();
     set_up(&world, "claim_userinfo=on");
     let ask = || sign_in(&world, &provider.token(&json!({})), "&WebIdentityAccessToken=access");

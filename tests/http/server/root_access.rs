@@ -39,7 +39,7 @@ fn statuses(world: &World, signer @ (name, secret): Signer) -> [u16; 4] {
 }
 
 #[test]
-fn it_refuses_root_its_access_keys_and_its_sessions_and_nobody_else() {
+fn disabling_root_access_refuses_only_root_its_service_accounts_and_its_sessions() {
     let world = world();
     let statement = json!({"Effect": "Allow", "Action": "s3:*", "Resource": "arn:aws:s3:::*"});
     let narrow = json!({"Version": "2012-10-17", "Statement": [statement]});

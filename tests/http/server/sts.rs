@@ -32,7 +32,7 @@ fn get(world: &World, made: &Response, target: &str, token: &str) -> Response {
 }
 
 #[test]
-fn they_may_what_their_user_may_and_their_policy_allows() {
+fn temporary_credentials_are_limited_by_their_user_and_their_session_policy() {
     let world = world();
     assert_eq!(world.ask("PUT", "/carols", &[], b"").status, 200);
     assert_eq!(world.ask("PUT", "/carols/key", &[], b"content").status, 200);
@@ -62,7 +62,7 @@ fn they_may_what_their_user_may_and_their_policy_allows() {
 }
 
 #[test]
-fn those_from_a_clock_that_was_far_ahead_end_when_it_is_corrected() {
+fn credentials_from_a_clock_that_was_far_ahead_are_invalid_once_it_is_corrected() {
     let world = world();
     assert_eq!(world.ask("PUT", "/carols", &[], b"").status, 200);
     world.runtime.set_wall(WallSkew::default());
@@ -89,7 +89,7 @@ fn those_from_a_clock_that_was_far_ahead_end_when_it_is_corrected() {
 }
 
 #[test]
-fn who_may_not_ask_gets_none() {
+fn invalid_or_unauthorized_assume_role_requests_are_refused() {
     let world = world();
     let asked = |signer, more: &str| {
         let answer = ask(&world, signer, more);
@@ -118,7 +118,7 @@ fn who_may_not_ask_gets_none() {
 }
 
 #[test]
-fn administrators_see_them_until_they_end() {
+fn administrators_see_temporary_credentials_until_they_are_revoked() {
     let (world, ann) = (world(), ("ann", "secret-of-ann"));
     let user = json!({"secretKey": ann.1, "status": "enabled"});
     put_sealed(&world, ROOT, ("PUT", "add-user?accessKey=ann"), &user).is_done();

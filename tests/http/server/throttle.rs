@@ -7,7 +7,7 @@ use basalt_fixture::world::{refused, world};
 use basalt_s3::testing::{ACCESS, SECRET, TestRequest};
 
 #[test]
-fn an_archive_of_the_console_waits_for_its_turn() {
+fn an_archive_download_from_the_console_waits_for_the_request_limit() {
     let world = world();
     world.ask("PUT", "/bucket/a", &[], b"content of a");
     let of_page =

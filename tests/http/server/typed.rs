@@ -5,7 +5,7 @@ use basalt_fixture::world::world;
 use serde_json::json;
 
 #[test]
-fn lines_end_in_any_way() {
+fn settings_and_policies_may_have_any_line_ending() {
     let world = world();
     for (number, end) in ["\n", "\r\n", "\r"].into_iter().enumerate() {
         let settings =

@@ -172,7 +172,7 @@ fn status(world: &World, key: &str) -> String {
 }
 
 #[test]
-fn a_target_is_set_only_where_it_can_take_replicas() {
+fn a_target_is_accepted_only_if_it_can_store_replicas() {
     let sites = Sites::new(2);
     let (here, there) = (&sites.worlds[0], &sites.worlds[1]);
     assert_eq!(there.ask("PUT", "/plain", &[], b"").status, 200);
@@ -195,7 +195,7 @@ fn a_target_is_set_only_where_it_can_take_replicas() {
 }
 
 #[test]
-fn targets_are_for_administrators_and_their_secrets_for_nobody() {
+fn only_administrators_manage_targets_and_their_secrets_are_never_shown() {
     let sites = Sites::new(2);
     let here = &sites.worlds[0];
     replicate(here, 1, "");
@@ -251,7 +251,7 @@ fn rules_and_targets_have_limits() {
 }
 
 #[test]
-fn the_secret_of_a_target_outlasts_the_credentials_that_it_was_sealed_under() {
+fn the_secret_of_a_target_survives_a_change_of_the_root_credentials() {
     let sites = Sites::new(2);
     replicate(&sites.worlds[0], 1, "");
     let renewed = sites.worlds[0].beside_with(|settings| {
@@ -271,7 +271,7 @@ fn the_secret_of_a_target_outlasts_the_credentials_that_it_was_sealed_under() {
 }
 
 #[test]
-fn rules_come_back_as_they_were_and_what_is_not_honoured_is_refused() {
+fn rules_are_returned_unchanged_and_unsupported_elements_are_refused() {
     let sites = Sites::new(2);
     let here = &sites.worlds[0];
     let filter =

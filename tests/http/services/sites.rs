@@ -347,7 +347,7 @@ fn the_status_names_what_a_site_lacks() {
 }
 
 #[test]
-fn sites_that_part_keep_what_they_have_and_nothing_of_each_other() {
+fn removing_all_sites_keeps_their_data_and_deletes_the_replication_state() {
     let sites = Sites::joined(2);
     sites.put_writer(0, ANN);
     assert_eq!(sites.s3(0, "PUT", "/bucket", b"").status, 200);

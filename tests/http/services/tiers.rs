@@ -120,7 +120,7 @@ fn names_and_prefixes_of_tiers_have_limits() {
 }
 
 #[test]
-fn a_tier_is_added_only_if_it_works_and_tells_no_secret() {
+fn a_tier_is_added_only_if_it_works_and_its_secret_is_never_shown() {
     let (world, other) = with_other();
     for (change, status, code) in [
         (("Type", "azure"), 400, "XMinioAdminTierTypeUnsupported"),
@@ -168,7 +168,7 @@ fn a_tier_is_added_only_if_it_works_and_tells_no_secret() {
 }
 
 #[test]
-fn a_rule_takes_objects_to_a_tier_which_stays_while_they_do() {
+fn a_rule_transitions_objects_and_a_tier_in_use_is_removed_only_by_force() {
     let (world, other) = with_other();
     let (body, head) = (bytes(100_000), || world.ask("HEAD", "/bucket/key", &[], b""));
     add(&world, AS_IT_IS).is_done();

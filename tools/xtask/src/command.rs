@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn keeps_output_and_tells_why_it_failed() {
+    fn output_is_captured_and_a_failure_includes_standard_error() {
         let limit = Duration::from_secs(20);
         assert_eq!(output(&mut shell("echo yes"), limit).expect("runs"), b"yes\n");
         let error = output(&mut shell("echo reason >&2; exit 3"), limit).expect_err("exit 3");
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_program_without_an_end_ends_when_it_has_said_enough() {
+    fn a_long_running_program_is_stopped_at_the_expected_line() {
         let is_b = |line: &str| line == "b";
         let limit = Duration::from_secs(20);
         until(&mut shell("echo a; echo b; sleep 60"), limit, is_b).expect("it says so");

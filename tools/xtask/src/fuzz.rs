@@ -146,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn targets_are_chosen_by_their_last_name() {
+    fn targets_are_chosen_by_their_last_path_segment() {
         let all = || vec!["s3::fuzz::chunks".to_owned(), "policy::fuzz::policies".to_owned()];
         assert_eq!(choose(all(), &[]).expect("all").len(), 2);
         let chosen = choose(all(), &["policies".to_owned()]).expect("one");

@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_cargo_and_itself() {
+    fn verdicts_are_parsed_from_cargo_output_and_from_their_own_format() {
         let cargo = "test result: FAILED. 12 passed; 3 failed; 0 ignored; 0 measured";
         assert_eq!(Verdict::parse(cargo), Some(Verdict { passed: 12, failed: 3 }));
         let own = Verdict { passed: 7, failed: 0 };

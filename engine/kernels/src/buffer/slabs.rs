@@ -165,7 +165,7 @@ mod tests {
 
     /// Random takes and returns against the plain truth: a set of blocks in use.
     #[test]
-    fn places_never_overlap() {
+    fn allocations_never_overlap() {
         let seed = 0x51ab_u64;
         let mut state = seed;
         let mut random = move || {

@@ -120,7 +120,7 @@ mod tests {
 
     /// Both are affine: what holds for no bit and for each single one holds for every block.
     #[test]
-    fn every_bit_counts_as_the_library_has_it() {
+    fn the_crc_of_every_single_bit_block_matches_the_portable_implementation() {
         let mut block = [0; BLOCK_BYTES];
         let Some(of_zeros) = where_possible(&block) else { return };
         assert_eq!(of_zeros, portable_crc64(&block));

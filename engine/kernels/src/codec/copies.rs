@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_copy_gives_back_all() {
+    fn any_one_copy_rebuilds_all_others() {
         let original = b"seventeen bytes!!".as_slice();
         let (mut first, mut second) = ([0; 17], [0; 17]);
         Copies.encode(&[original], &mut [&mut first, &mut second]);

@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn matrix_and_nibbles_are_the_same_map() {
+    fn matrix_and_nibble_tables_compute_the_same_map() {
         assert_eq!(FACTORS[1].matrix, 0x0102_0408_1020_4080);
         for map in FACTORS.iter().chain([&*TWIST]) {
             assert!((0..=255).all(|byte| affine(map.matrix, byte) == map.of(byte)));

@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn any_k_pieces_give_all_others_in_every_shape() {
+    fn any_k_pieces_rebuild_all_others_for_every_k_and_m() {
         for (k, m) in shapes() {
             let pieces = stripe(k, m, 64, 5);
             for lost in (0..1u32 << (k + m)).filter(|lost| lost.count_ones() as usize == m) {
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn drawn_losses_are_rebuilt_in_large_sets() {
+    fn random_losses_are_rebuilt_in_large_sets() {
         let mut state = 42u64;
         for (k, m) in [(12, 4), (8, 8), (14, 2), (10, 6), (9, 7), (15, 1), (7, 5), (1, 15)] {
             let pieces = stripe(k, m, 8192, 7);

@@ -397,7 +397,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_kernel_does_what_the_reference_does_for_every_number_of_lanes() {
+    fn every_kernel_matches_the_reference_for_every_number_of_lanes() {
         for kernel in Kernel::all() {
             for lanes in 1..=kernel.lanes() {
                 for blocks in [1, 2, 5] {

@@ -60,7 +60,7 @@ fn random_mixes_of_streams_of_all_kernels() {
 }
 
 #[test]
-fn any_number_of_lanes_with_any_number_that_want_sha256() {
+fn hashes_are_correct_for_any_mix_of_lanes_with_and_without_sha256() {
     let lengths = [0, 1, 2].map(|more| 2 * WARM_BYTES + BLOCK + more);
     let length = |wanted| {
         lengths.into_iter().find(|one| wants_md5(*one) && wants_sha256(*one) == wanted).unwrap()
@@ -123,7 +123,7 @@ fn mix(kernel: Kernel, seed: u64) {
 }
 
 #[test]
-fn who_takes_turns_takes_the_others_along() {
+fn a_turn_of_one_stream_also_hashes_the_other_streams() {
     let mut streams = Streams::default();
     let long = body(2 * TURN_BYTES + BLOCK, 1);
     let [one, two] = [long.len(), TURN_BYTES / 2].map(|length| open_for(&mut streams, length));

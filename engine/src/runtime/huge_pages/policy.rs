@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn lasting_load_brings_huge_pages_and_only_a_long_pause_ends_them() {
+    fn sustained_load_enables_huge_pages_and_only_a_long_idle_period_disables_them() {
         let policy = &mut Policy::default();
         assert_eq!(changes(policy, 1, 400, 50), []);
         assert_eq!(changes(policy, 100, 100, 50), []);

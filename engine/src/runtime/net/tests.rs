@@ -84,7 +84,7 @@ fn reading_and_writing_wait_independently() {
 }
 
 #[test]
-fn little_is_taken_for_a_peer_that_does_not_read() {
+fn unsent_data_is_bounded_for_a_peer_that_does_not_read() {
     on_one_core(|runtime| async move {
         let (server, client) = pair(&runtime).await;
         client.socket.set_recv_buffer_size(64 << 10).expect("set");
@@ -99,7 +99,7 @@ fn little_is_taken_for_a_peer_that_does_not_read() {
 }
 
 #[test]
-fn a_lost_peer_is_an_error_and_no_signal() {
+fn writing_to_a_closed_peer_returns_an_error_instead_of_sigpipe() {
     on_one_core(|runtime| async move {
         let (server, client) = pair(&runtime).await;
         drop(client);
@@ -115,7 +115,7 @@ fn a_lost_peer_is_an_error_and_no_signal() {
 }
 
 #[test]
-fn the_end_of_listening_leaves_nobody_waiting() {
+fn closing_a_listener_leaves_no_client_waiting() {
     on_one_core(|runtime| async move {
         let waits = Rc::new(Cell::new(0));
         for _ in 0..20 {
@@ -160,7 +160,7 @@ fn a_connection_that_gets_no_answer_times_out() {
 }
 
 #[test]
-fn nobody_listening_is_refused() {
+fn connecting_to_a_port_without_a_listener_is_refused() {
     on_one_core(|_| async move {
         let (_reserved, address) = reserve_port();
         let refused = TcpStream::connect(address, HANG_TIMEOUT).await.map(drop);

@@ -25,7 +25,7 @@ fn filled(blocks: u64, seed: u8) -> Buffer {
 }
 
 #[test]
-fn what_is_written_is_read_also_after_reopening() {
+fn written_data_is_read_back_after_reopening() {
     let directory = directory();
     let path = directory.path().join("data");
     on_one_core(move |runtime| {
@@ -64,7 +64,7 @@ fn what_is_written_is_read_also_after_reopening() {
 }
 
 #[test]
-fn a_thousand_operations_at_once_wait_in_line() {
+fn a_thousand_concurrent_operations_are_queued_and_succeed() {
     let directory = directory();
     let path = directory.path().join("data");
     on_one_core(move |runtime| {
@@ -173,7 +173,7 @@ fn a_storage_that_outlives_the_ring_fails() {
 }
 
 #[test]
-fn probe_tells_when_the_place_is_lost() {
+fn a_probe_fails_when_the_file_is_moved_replaced_or_deleted() {
     let directory = directory();
     let base = directory.path().to_path_buf();
     on_one_core(move |runtime| {
@@ -222,7 +222,7 @@ fn a_file_is_open_once_and_refusals_name_the_path() {
 }
 
 #[test]
-fn growth_ends_at_the_limit_and_a_full_file_system_says_so() {
+fn growing_beyond_the_limit_or_the_file_system_fails() {
     let directory = directory();
     let path = directory.path().join("data");
     on_one_core(move |runtime| {
@@ -242,7 +242,7 @@ fn growth_ends_at_the_limit_and_a_full_file_system_says_so() {
 
 /// A device may hang at one operation and answer others.
 #[test]
-fn a_probe_waits_for_what_is_under_way() {
+fn a_probe_waits_for_operations_in_flight() {
     let directory = directory();
     let path = directory.path().join("data");
     on_one_core(move |runtime| {
@@ -262,7 +262,7 @@ fn a_probe_waits_for_what_is_under_way() {
 }
 
 #[test]
-fn what_waits_in_line_fails_when_the_storage_is_given_up() {
+fn queued_writes_fail_when_the_storage_is_abandoned() {
     const WRITES: u64 = 1000;
     let directory = directory();
     let path = directory.path().join("data");

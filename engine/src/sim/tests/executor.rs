@@ -48,7 +48,7 @@ fn busy_run(seed: u64) -> (u64, Vec<(u64, u64)>) {
 }
 
 #[test]
-fn a_seed_repeats_a_run_and_another_seed_does_not() {
+fn the_same_seed_repeats_a_run_and_other_seeds_differ() {
     let runs: Vec<_> = (0..10).map(busy_run).collect();
     for (seed, run) in runs.iter().enumerate() {
         assert_eq!(run.1.len(), 160);
@@ -109,7 +109,7 @@ fn a_stopped_group_runs_no_further_and_others_do() {
 }
 
 #[test]
-fn a_paused_group_waits_and_goes_on() {
+fn a_paused_group_runs_no_tasks_until_it_is_resumed() {
     let simulation = Simulation::new(4);
     let (paused, other) = (simulation.group(), simulation.group());
     let core = paused.subgroup();
@@ -152,7 +152,7 @@ fn a_task_may_stop_its_own_group() {
 }
 
 #[test]
-fn a_world_frees_what_is_left_in_it() {
+fn dropping_a_simulation_frees_its_tasks_and_events() {
     let held = Rc::new(());
     let simulation = Simulation::new(6);
     let runtime = simulation.group();
@@ -170,14 +170,14 @@ fn a_world_frees_what_is_left_in_it() {
 
 #[test]
 #[should_panic(expected = "waits for what never comes")]
-fn a_task_that_waits_for_nothing_is_found() {
+fn a_deadlocked_task_is_detected() {
     let simulation = Simulation::new(7);
     simulation.block_on(&simulation.group(), std::future::pending::<()>());
 }
 
 #[test]
 #[should_panic(expected = "takes more than 1000 steps")]
-fn a_run_without_end_is_found() {
+fn an_endless_run_exceeds_the_step_budget() {
     let simulation = Simulation::new(8);
     let runtime = simulation.group();
     simulation.set_step_budget(1000);

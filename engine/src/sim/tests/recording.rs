@@ -29,7 +29,7 @@ fn recorded_journal(disk: &SimDisk, seed: u64, batches: u64) -> Vec<(usize, u64)
 }
 
 #[test]
-fn every_point_of_a_recording_keeps_what_was_acknowledged() {
+fn acknowledged_writes_survive_at_every_point_of_a_recording() {
     let disk = grown_disk(12);
     let acknowledged = recorded_journal(&disk, 12, 19);
     let recording = disk.take_recording();
@@ -58,7 +58,7 @@ fn every_point_of_a_recording_keeps_what_was_acknowledged() {
 }
 
 #[test]
-fn a_fork_is_the_same_disk_each_time_and_can_be_used() {
+fn forks_are_reproducible_and_independently_writable() {
     let disk = grown_disk(13);
     recorded_journal(&disk, 13, 10);
     let recording = disk.take_recording();
@@ -79,7 +79,7 @@ fn a_fork_is_the_same_disk_each_time_and_can_be_used() {
 }
 
 #[test]
-fn a_fork_costs_no_more_than_what_is_open() {
+fn a_fork_copies_only_blocks_that_are_not_yet_durable() {
     let disk = grown_disk(14);
     recorded_journal(&disk, 14, 100);
     let recording = disk.take_recording();
@@ -95,7 +95,7 @@ fn a_fork_costs_no_more_than_what_is_open() {
 }
 
 #[test]
-fn what_is_discarded_may_be_lost_from_the_call_on() {
+fn discarded_blocks_may_be_lost_as_soon_as_discard_is_called() {
     for (discards, left) in [(true, vec![0, 3]), (false, vec![0, 1, 2, 3])] {
         let disk = grown_disk(15);
         disk.set_discards(discards);

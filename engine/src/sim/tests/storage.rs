@@ -15,7 +15,7 @@ use crate::sim::{Faults, SimDisk, SimStorage, Simulation, check_seeds};
 use crate::units::{BLOCK_BYTES, BlockCount, BlockIndex};
 
 #[test]
-fn storage_gives_back_what_was_written() {
+fn storage_returns_the_written_data() {
     let disk = grown_disk(1);
     with_storage(&disk, 1, |storage, _| async move {
         let mut buffer = Buffer::zeroed(BlockCount(3));
@@ -72,9 +72,9 @@ fn a_flush_covers_only_what_completed_before_it_was_called() {
 }
 
 #[test]
-fn what_is_not_durable_is_kept_lost_or_torn() {
+fn a_power_cut_keeps_loses_or_tears_unflushed_writes() {
     let fates: [Cell<u32>; 4] = Default::default();
-    check_seeds("what_is_not_durable_is_kept_lost_or_torn", 400, |seed| {
+    check_seeds("a_power_cut_keeps_loses_or_tears_unflushed_writes", 400, |seed| {
         let disk = grown_disk(seed);
         with_storage(&disk, seed, |storage, _| async move {
             write(&storage, 5, 1, WriteSync::Durable).await;
@@ -176,9 +176,9 @@ fn an_unreadable_block_is_readable_again_once_written() {
 }
 
 #[test]
-fn a_failed_flush_forgets_what_was_cached() {
+fn a_failed_flush_may_lose_cached_writes() {
     let lost = Cell::new(0);
-    check_seeds("a_failed_flush_forgets_what_was_cached", 200, |seed| {
+    check_seeds("a_failed_flush_may_lose_cached_writes", 200, |seed| {
         let disk = grown_disk(seed);
         disk.fail_flushes(1);
         with_storage(&disk, seed, |storage, _| async move {
@@ -195,7 +195,7 @@ fn a_failed_flush_forgets_what_was_cached() {
 }
 
 #[test]
-fn rot_full_and_read_only_disks() {
+fn bit_rot_full_disks_and_read_only_disks_are_simulated() {
     let disk = grown_disk(6);
     disk.rot(3, 8 * 100 + 2);
     assert_eq!((disk.peek(3)[100], disk.written_blocks()), (4, vec![3]));
@@ -252,7 +252,7 @@ fn a_stalled_disk_answers_once_released_and_a_vanished_one_fails() {
 }
 
 #[test]
-fn exchanged_disks_end_their_openings() {
+fn swapping_two_disks_invalidates_their_open_handles() {
     let (first, second) = (grown_disk(8), grown_disk(9));
     let simulation = Simulation::new(8);
     let runtime = simulation.group();
@@ -299,7 +299,7 @@ fn after_a_power_cut_nothing_completes() {
 }
 
 #[test]
-fn faults_by_chance_happen_and_repeat() {
+fn random_faults_occur_and_are_reproducible() {
     let run = |seed| {
         let disk = grown_disk(seed);
         disk.set_faults(Faults {
@@ -335,7 +335,7 @@ fn faults_by_chance_happen_and_repeat() {
 }
 
 #[test]
-fn what_a_dying_process_drops_does_not_reach_the_disk() {
+fn writes_from_destructors_of_a_killed_process_do_not_reach_the_disk() {
     struct WritesWhenDropped(Rc<SimStorage>);
     impl Drop for WritesWhenDropped {
         fn drop(&mut self) {

@@ -55,7 +55,7 @@ fn an_older_peer_keeps_its_heartbeats() {
 }
 
 #[test]
-fn slow_calls_on_an_idle_channel_are_not_given_up() {
+fn slow_calls_on_an_idle_channel_do_not_time_out() {
     check_seeds("-p basalt-net slow_calls_on_an_idle", 10, |seed| {
         when_idle(seed, VERSION, async |world| {
             let pause = world.client.delay(Duration::ZERO..SECOND);
@@ -70,7 +70,7 @@ fn slow_calls_on_an_idle_channel_are_not_given_up() {
 }
 
 #[test]
-fn a_request_on_a_stalled_channel_is_given_up_after_a_second() {
+fn a_request_on_a_stalled_channel_times_out_after_a_second() {
     check_seeds("-p basalt-net a_request_on_a_stalled", 10, |seed| {
         when_idle(seed, VERSION, async |world| {
             world.network.stall_ppm.set(1_000_000);

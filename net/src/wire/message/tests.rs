@@ -315,7 +315,7 @@ pub(in crate::wire) fn errors_in_words() -> [Error; 4] {
 }
 
 #[test]
-fn words_of_an_error_stay_behind_and_its_kind_does_not() {
+fn an_error_keeps_its_class_on_the_wire() {
     for error in errors_in_words() {
         let class = error.class();
         let arrived = through_answers(vec![(1, DriveIndex(0), Reply::Failed(error))]);
@@ -480,7 +480,7 @@ fn calls_and_their_answers_arrive_as_they_were_sent() {
 }
 
 #[test]
-fn payload_that_is_shorter_or_longer_than_said_is_refused() {
+fn a_payload_shorter_or_longer_than_declared_is_refused() {
     let buffer = SharedBuffer::from(buffer(0, 2));
     let write = Request::StageWrite { payload: PayloadId(1), run: 0, buffer };
     let packed = pack_requests(VERSION, 1, SetIndex(0), vec![(DriveIndex(0), write)]);
@@ -493,7 +493,7 @@ fn payload_that_is_shorter_or_longer_than_said_is_refused() {
 
 /// The key's next writer would have no slot to write to.
 #[test]
-fn a_slot_that_none_can_follow_is_refused() {
+fn a_slot_with_the_highest_sequence_number_is_refused() {
     let learn = |sequence| {
         let (epoch, slot) = (Epoch(4), Slot { sequence, ..SLOT });
         Request::Learn { epoch, key: key("a"), slot, record: record(), copy: None }
@@ -504,7 +504,7 @@ fn a_slot_that_none_can_follow_is_refused() {
 
 /// A corrupted body must be decoded or rejected, and never cause a panic.
 #[test]
-fn changed_bytes_are_understood_or_refused() {
+fn corrupted_bodies_never_cause_a_panic() {
     let mut seed = 1u64;
     let mut draw = |below: usize| {
         seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -543,7 +543,7 @@ fn changed_bytes_are_understood_or_refused() {
 
 /// Requests that a version added are translated into ones that older nodes understand.
 #[test]
-fn earlier_releases_are_asked_what_they_understand() {
+fn requests_are_translated_for_earlier_releases() {
     let (incarnation, by) = (Incarnation(9), OperationId(10));
     let heard = |version, request| {
         let packed = pack_requests(version, 1, SetIndex(0), vec![(DriveIndex(0), request)]);

@@ -191,12 +191,16 @@ impl AdminApi {
             Document::Stored(setting) => {
                 let configure = |which| self.buckets.configure_bucket(bucket, which, &text);
                 match setting {
-                    BucketSetting::Policy => self.buckets.set_policy_as_minio(bucket, text.into()).await,
+                    BucketSetting::Policy => {
+                        self.buckets.set_policy_as_minio(bucket, text.into()).await
+                    }
                     BucketSetting::Tags => self.buckets.tag_bucket(bucket, &text).await,
                     BucketSetting::Cors => configure(Configuration::Cors).await,
                     BucketSetting::Ownership => configure(Configuration::Ownership).await,
                     BucketSetting::PublicAccess => configure(Configuration::PublicAccess).await,
-                    BucketSetting::BlockedEncryption | BucketSetting::CreatedIn => unreachable!("it has no file"),
+                    BucketSetting::BlockedEncryption | BucketSetting::CreatedIn => {
+                        unreachable!("it has no file")
+                    }
                 }
             }
             Document::Notification => self.events.set_notification(bucket, &text).await,

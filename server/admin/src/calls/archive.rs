@@ -109,7 +109,7 @@ mod tests {
 
     /// A known class: a small archive that unpacks to more than there is memory.
     #[test]
-    fn no_archive_unpacks_without_end() {
+    fn oversized_or_damaged_archives_are_refused() {
         let bomb = write([("a".to_owned(), vec![b' '; 1 << 20]), ("b".to_owned(), vec![0])]);
         assert!(bomb.len() < 4_000);
         let refused = read(&bomb, |_| true, 1000).expect_err("too long");

@@ -4,8 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use basalt_store::BucketSetting;
 use basalt_iam::policy::Action;
+use basalt_store::BucketSetting;
 use basalt_wire::admin::call::BodyFormat;
 use serde::Serialize;
 
@@ -95,7 +95,8 @@ impl Document {
     }
 
     fn all() -> impl Iterator<Item = (&'static str, Self)> {
-        let stored = BucketSetting::ALL.iter().filter_map(|it| Some((it.file()?, Self::Stored(*it))));
+        let stored =
+            BucketSetting::ALL.iter().filter_map(|it| Some((it.file()?, Self::Stored(*it))));
         FILES.into_iter().chain(stored)
     }
 }
@@ -154,9 +155,7 @@ impl BucketImportReport {
             Document::Notification => &mut report.notification,
             Document::Quota => &mut report.quota,
             Document::Stored(BucketSetting::Cors) => &mut report.cors,
-            Document::Stored(_)
-            | Document::Replication
-            | Document::Targets => {
+            Document::Stored(_) | Document::Replication | Document::Targets => {
                 if let Some(why) = why {
                     self.fails(bucket, &format!("{}: {why}", document.file()));
                 }

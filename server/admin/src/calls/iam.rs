@@ -423,7 +423,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_call_is_found_by_its_line() {
+    fn every_call_is_found_by_its_method_and_path() {
         for (method, path, call, carried, answered) in CALLS {
             assert_eq!(Call::of(method, path), Some(call));
             assert_eq!((call.carries(), call.answers()), (carried, answered), "{path}");
@@ -433,7 +433,7 @@ mod tests {
 
     /// Who may do nothing about others gets no further than the head, but for its own access keys.
     #[test]
-    fn strangers_get_no_further_than_the_head() {
+    fn without_permissions_only_self_service_calls_pass_the_first_check() {
         let verdict = &|_, _| Verdict::Silent;
         let (access_key, user) = ("alice", "alice");
         let asking = AdminCaller {
@@ -468,7 +468,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_those_that_lists_and_paths_can_hold() {
+    fn names_must_be_usable_in_comma_separated_lists_and_paths() {
         for name in ["admins", "Domain Users", "a=b", "éà"] {
             assert!(check_name(name).is_ok(), "{name}");
         }

@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_clients_write_is_read() {
+    fn quota_documents_of_clients_are_parsed_or_refused() {
         let read = |text: &str| parse(text.as_bytes()).map_err(|refusal| refusal.reason);
         let size = r#"{"quota":0,"size":9,"rate":0,"requests":0,"quotatype":"hard"}"#;
         assert_eq!(read(size), Ok(Some(9)));

@@ -206,7 +206,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn help_names_what_there_is() {
+    fn help_describes_only_existing_subsystems_and_keys() {
         let help = |name: &str, key: &str| -> serde_json::Value {
             let text = help(name, key, false).expect("it is there");
             serde_json::from_str(&text).expect("JSON")

@@ -212,7 +212,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_core_asks_and_answers() {
+    fn every_core_can_collect_reports_from_all_cores() {
         const CORES: u16 = 2;
         let asking = Arc::new(AtomicU16::new(CORES));
         let (words, inlets) = queues(CORES);

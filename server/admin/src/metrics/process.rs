@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn the_kernels_texts_are_read() {
+    fn proc_files_are_parsed_into_metrics() {
         let stat = "7 (a) b) S 1 7 7 0 -1 4 1 0 0 0 250 150 0 0 20 0 3 0 6000 8192 3 1 2";
         let readings = of_stat(stat, 16 << 10, "100.5 3.0", "cpu 1 2\nbtime 1000\n");
         assert_eq!(
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_left_out() {
+    fn unparsable_proc_values_are_omitted() {
         assert!(
             of_stat("", 4096, "", "").is_empty() && of_stat("7 (a) S 1", 4096, "", "").is_empty()
         );

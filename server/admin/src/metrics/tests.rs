@@ -89,7 +89,7 @@ fn drive_metrics_cover_only_the_reported_nodes() {
 }
 
 #[test]
-fn a_new_drive_says_what_it_lacks() {
+fn a_healing_drive_reports_its_missing_bytes() {
     let (mut text, places) = (Text::default(), places(1));
     writer(&places).drives(&[NODE_0], &[set(0, 4, &[0, 1, 2, 3], &[3])], &mut text);
     let labels = r#"{server="n0:9000",drive="/s0/d3",set="0",position="3"}"#;

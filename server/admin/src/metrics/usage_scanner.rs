@@ -464,7 +464,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cycle_is_a_pass_that_came_to_its_end() {
+    fn only_a_completed_pass_counts_as_a_cycle() {
         let world = TestStore::new(1, 1_700_000_000_000);
         let scanner = UsageScanner::start(
             &Runner::new(world.store.runtime().clone()),

@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_time_needs_a_measurement() {
+    fn a_duration_is_extrapolated_only_from_a_nonempty_sample() {
         assert_eq!(extrapolate(2.0, 10, 50), Some(10.0));
         assert_eq!(extrapolate(2.0, 0, 50), None);
     }

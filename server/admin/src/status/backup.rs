@@ -191,7 +191,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_administrator_stands_in_only_while_root_is_off() {
+    fn a_full_administrator_may_take_backups_only_while_root_access_is_off() {
         let allowed = |lacks: Option<Action>, is_bound, permits_root| {
             let verdict = |action, _| match Some(action) == lacks {
                 true => Verdict::Silent,

@@ -486,7 +486,7 @@ mod tests {
     }
 
     #[test]
-    fn a_walk_keeps_to_the_pool_and_the_set_that_are_named() {
+    fn a_heal_sequence_covers_only_the_requested_pool_and_set() {
         let world = TestStore::grown(1);
         let store = world.store.clone();
         world.simulation.block_on(&world.runtime, async move {
@@ -528,7 +528,7 @@ mod tests {
     }
 
     #[test]
-    fn a_walk_can_be_stopped() {
+    fn a_heal_sequence_can_be_stopped() {
         let world = TestStore::new(1, NOW_MS);
         let store = world.store.clone();
         world.simulation.block_on(&world.runtime, async move {

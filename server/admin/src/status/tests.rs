@@ -20,7 +20,7 @@ use crate::metrics::usage_scanner::Cycles;
 use crate::route::AdminRoute;
 
 #[test]
-fn a_path_is_a_question_in_version_3() {
+fn only_exact_v3_paths_route_to_status_queries() {
     let of = |path| AdminRoute::of("GET", path);
     assert_eq!(of("/minio/admin/v3/info"), AdminRoute::Known(StatusQuery::Info));
     assert_eq!(of("/minio/admin/v3/storageinfo"), AdminRoute::Known(StatusQuery::StorageInfo));
@@ -95,7 +95,7 @@ fn serving(connected: &[u16]) -> NodeState {
 }
 
 #[test]
-fn info_tells_of_nodes_drives_sets_and_pools() {
+fn info_reports_nodes_drives_sets_and_pools() {
     let report = info(&places(2), &sets(), &[serving(&[]), NodeState::Away]);
     assert_eq!(report["mode"], "online");
     assert_eq!(report["region"], "eu-west-1");
@@ -160,7 +160,7 @@ fn drives_that_serve_no_requests_are_not_ok() {
 }
 
 #[test]
-fn before_the_first_look_no_drive_is_known_to_answer() {
+fn drives_are_reported_offline_before_the_first_poll() {
     let report = info(&places(1), &[], &[serving(&[])]);
     assert_eq!(report["backend"]["offlineDisks"], 12);
     assert_eq!(report["servers"][0]["drives"][0]["state"], "offline");
@@ -214,7 +214,7 @@ fn drives_being_verified_are_reported() {
 }
 
 #[test]
-fn cycles_and_drives_are_those_of_the_nodes_that_are_named() {
+fn scanner_cycles_and_drives_are_reported_only_for_the_requested_nodes() {
     let (ends, began) = (vec![WallMs(1000), WallMs(2000)], Some(WallMs(3000)));
     let cycles = Cycles { count: 20, ends, began, is_under_way: true };
     let sets = [set(0, 4, &[0, 1, 2], &[])];
@@ -256,7 +256,7 @@ fn a_pool_is_named_by_its_argument_or_its_number() {
 }
 
 #[test]
-fn sets_that_answer_are_counted_while_another_is_away() {
+fn usage_of_available_sets_is_updated_while_another_set_is_offline() {
     let ((bucket, usage), usage_cache) = (used().remove(0), UsageCache::default());
     let away = basalt_store::Error::Unavailable { set: SetIndex(1), action: "count", short_by: 1 };
     let report_of = |bytes: Option<u64>| match bytes {

@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_past_an_odd_command_name() {
+    fn cpu_ticks_are_parsed_despite_parentheses_in_the_command_name() {
         let stat = "17 (a) b (c)) S 1 1 1 0 -1 0 9 9 9 9 250 50 7 7 20 0 1 0 5 0 0";
         assert_eq!(parse_ticks(stat), Some(300));
         assert_eq!(parse_ticks("17 (cut"), None);

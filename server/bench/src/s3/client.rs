@@ -431,7 +431,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn encodes_as_signed_and_decodes_as_listed() {
+    fn keys_and_queries_are_percent_encoded_and_keys_round_trip() {
         let key = "a b/ü+~(1)";
         assert_eq!(encode(key, true), "a%20b/%C3%BC%2B~%281%29");
         assert_eq!(decode(&encode(key, false)).expect("own encoding"), key);

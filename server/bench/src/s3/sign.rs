@@ -156,7 +156,7 @@ mod tests {
 
     /// The signing key of AWS's published example ("Deriving the signing key").
     #[test]
-    fn derives_as_published_up_to_service_and_region() {
+    fn signing_key_derivation_matches_the_aws_example() {
         let secret = "wJalrXUtnFEMI/K7MDENG+bPxRfiCYEXAMPLEKEY";
         let mut key = hmac(format!("AWS4{secret}").as_bytes(), b"20150830");
         for part in ["us-east-1", "iam", "aws4_request"] {
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn hashes_nothing_as_everyone_does() {
+    fn sha256_of_empty_input_has_the_standard_value() {
         let empty = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
         assert_eq!(sha256_hex(b""), empty);
     }

@@ -204,7 +204,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_path_with_fewer_than_two_names_is_at_the_top() {
+    fn a_path_with_fewer_than_two_segments_is_top_level() {
         for path in
             ["/", "//", "/data", "/data/", "a", "a/", "./a", ".", "..", "../..", "a/b/..", "/../a"]
         {

@@ -70,7 +70,7 @@ mod tests {
     use crate::error::Error;
 
     #[test]
-    fn any_order_becomes_that_of_the_bytes_whatever_the_length_of_a_run() {
+    fn a_listing_is_sorted_bytewise_for_any_run_length() {
         for run_entries in [1, 2, 3, 100] {
             let listed =
                 ["docs/a", "docs.html", "line\nbreak", "!", "a", "docs/a"].map(|name| match name {

@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_document_survives_both_conversions() {
+    fn a_document_round_trips_between_json_and_xml() {
         let content =
             json!({ "Rule": [{ "ID": " a<&\r" }, { "Filter": "" }], "One": { "N": "1" } });
         let parsed = parse(format!("  \n{}", write("Root", &content)).as_bytes()).unwrap();

@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_without_a_witness_dates_by_its_corrected_clock_and_blames_no_other() {
+    fn an_unconfirmed_step_applies_to_timestamps_and_blames_no_other_node() {
         for voters in [1, 4] {
             let mut node = Node { voters, ..Node::new() };
             node.compare(1, &[0]);
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn a_majority_that_contradicts_both_own_clocks_must_last() {
+    fn a_majority_that_contradicts_both_local_clocks_is_followed_only_after_a_delay() {
         let mut node = Node::new();
         node.compare(1, &[0; 4]);
         assert_eq!(node.compare(1, &[0, -YEAR, -YEAR, -YEAR]), [0, 0]);

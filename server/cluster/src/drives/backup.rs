@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_record_an_edit_and_a_foreign_name_are_damage() {
+    fn a_marker_is_damaged_if_truncated_edited_or_naming_a_foreign_file() {
         let text = with_file(FileRecord { name: DATA_FILE.into(), ..FileRecord::default() }).text();
         let (edited, foreign) = (text.replace('\n', "\r\n"), text.replace(DATA_FILE, "../x"));
         assert_eq!(Marker::parse(b""), Marker::Incomplete(None));
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn a_marker_that_is_cut_short_does_not_condemn_a_data_file() {
+    fn a_data_file_beside_a_truncated_marker_is_not_an_interrupted_backup() {
         let directory = tempfile::tempdir().unwrap();
         let is_interrupted_with = |text: &str| {
             fs::write(directory.path().join(FILE), text).unwrap();

@@ -350,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn one_byte_anywhere_is_somebody_elses() {
+    fn one_foreign_byte_in_the_first_mebibyte_makes_a_device_not_blank() {
         assert_eq!(head(&[]), Ok(State::Blank));
         assert_eq!(head(&[(4096, REPLACE_MARKER)]), Ok(State::Blank));
         for at in (0..REGION_END.0).map(BlockIndex) {
@@ -379,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_made_over_a_drive_is_not_ours() {
+    fn a_drive_overwritten_with_a_foreign_signature_is_refused() {
         let drive = COPIES.map(|at| (at.offset_bytes() as usize, &MAGIC[..]));
         assert_eq!(head(&drive), Ok(State::Ours));
         assert_eq!(head(&[drive[2], drive[3], (drive[1].0, b"rot")]), Ok(State::Ours));
@@ -389,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn one_bad_block_in_the_first_mebibyte_leaves_a_drive_ours() {
+    fn a_drive_is_recognised_despite_one_bad_block_in_the_first_mebibyte() {
         let drive = COPIES.map(|at| (at.offset_bytes() as usize, &MAGIC[..]));
         let bad = |block: usize| (block * BLOCK_BYTES, &[0x5a; BLOCK_BYTES][..]);
         for block in 0..REGION_END.0 as usize {
@@ -421,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_among_devices_is_a_device() {
+    fn a_missing_path_in_dev_counts_as_a_device() {
         assert!(is_device_path(Path::new("/dev/basalt-none")));
         assert!(is_device_path(Path::new("/dev/basalt-none/by-id/drive")));
         assert!(!is_device_path(Path::new("/dev/shm/basalt-none")));

@@ -146,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_list_of_the_system() {
+    fn mount_points_are_parsed_from_fstab() {
         let list = b"# a comment /mnt/no xfs defaults\n\
             UUID=1 / ext4 errors=remount-ro 0 1\n\
             UUID=2\t/mnt/drive1 xfs defaults,noatime 0 2\n\
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_note_says_that_a_file_system_belongs_here() {
+    fn a_mount_marker_reveals_a_missing_mount() {
         let place = tempfile::tempdir().expect("a directory");
         let drive = place.path().join("drive");
         fs::create_dir(&drive).expect("made");

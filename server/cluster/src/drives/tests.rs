@@ -20,7 +20,7 @@ fn fault_of(state: &State) -> &Fault {
 }
 
 #[test]
-fn missing_directories_are_made_and_blank() {
+fn missing_directories_are_created_and_count_as_blank() {
     let place = tempfile::tempdir().unwrap();
     let paths: Vec<PathBuf> = (1..=4).map(|n| place.path().join(format!("a/d{n}"))).collect();
     let found = examined(&paths).unwrap();
@@ -89,7 +89,7 @@ fn one_bad_drive_stops_a_first_start_only() {
 }
 
 #[test]
-fn later_a_missing_directory_is_a_missing_drive() {
+fn after_the_first_start_a_missing_directory_is_a_missing_drive() {
     let place = tempfile::tempdir().unwrap();
     let paths = ["d1", "d2"].map(|name| place.path().join(name));
     examined(&paths).unwrap();
@@ -136,7 +136,7 @@ fn only_a_drive_can_be_inspected() {
 }
 
 #[test]
-fn the_holder_of_a_lock() {
+fn the_holder_of_a_lock_is_parsed_from_proc_locks() {
     let locks = "1: POSIX  ADVISORY  WRITE 11 fe:00:77 0 EOF\n\
                  2: FLOCK  ADVISORY  WRITE 22 fe:00:77 0 EOF\n\
                  3: FLOCK  ADVISORY  WRITE 33 fe:01:77 0 EOF\n";
@@ -146,7 +146,7 @@ fn the_holder_of_a_lock() {
 }
 
 #[test]
-fn memory_is_accepted_with_a_warning() {
+fn a_drive_on_tmpfs_is_accepted_with_a_warning() {
     let place = tempfile::tempdir_in("/dev/shm").unwrap();
     let found = examine(&[place.path().join("d1")], false).unwrap();
     assert_eq!(states(&found), [State::Blank]);
@@ -221,7 +221,7 @@ fn drive(path: &str, state: State, device: u64) -> Drive {
 }
 
 #[test]
-fn an_empty_mount_point_among_mounted_drives_is_not_filled() {
+fn an_empty_mount_point_among_mounted_drives_is_refused() {
     const ROOT: u64 = 1;
     let mut drives = [drive("/d1", State::Ours, 2), drive("/d2", State::Blank, ROOT)];
     refuse_unmounted(&mut drives, ROOT);
@@ -237,7 +237,7 @@ fn an_empty_mount_point_among_mounted_drives_is_not_filled() {
 }
 
 #[test]
-fn where_drives_are_now_tells_where_they_may_be_later() {
+fn a_drive_may_be_on_the_root_file_system_later_only_if_one_is_at_start_up() {
     const ROOT: u64 = 1;
     let fault = State::Refused(Fault::new("cause", "remedy"));
     let on_root = |drives: &mut [Drive]| {
@@ -252,7 +252,7 @@ fn where_drives_are_now_tells_where_they_may_be_later() {
 }
 
 #[test]
-fn a_look_makes_nothing_and_minds_the_mount() {
+fn checking_a_drive_creates_nothing_and_detects_a_missing_mount() {
     let place = tempfile::tempdir().unwrap();
     let path = place.path().join("d1");
     let terms = DriveRequirements::DEFAULT;

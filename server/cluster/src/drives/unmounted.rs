@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_directory_below_the_mounts_of_others_is_in_doubt() {
+    fn a_directory_counts_as_unmounted_only_on_the_parent_file_system_of_other_drives() {
         assert_eq!(unmounted(&[site("/a", 2, &[1]), site("/b", 1, &[1])]), ["/b"]);
         assert_eq!(unmounted(&[site("/s/a", 3, &[2, 1]), site("/s/b", 2, &[2, 1])]), ["/s/b"]);
         let bound = MountedPath { is_mount_point: true, ..site("/b", 1, &[1]) };

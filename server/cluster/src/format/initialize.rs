@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn the_founder_formats_and_marks_once() {
+    fn the_coordinator_formats_and_marks_drives_once() {
         let mut ground = asked(1);
         assert_eq!(ground.mark(1), Err(BootstrapRejection::Stale));
         ground.format(1, &BLANK).expect("it was asked");
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn orders_that_come_late_do_nothing() {
+    fn stale_format_and_mark_commands_are_rejected() {
         let mut ground = asked(1);
         ground.question(BOOTSTRAP_COORDINATOR, 2).expect("idle");
         assert_eq!(ground.format(1, &BLANK), Err(BootstrapRejection::Stale));
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn others_questions_change_nothing() {
+    fn only_the_coordinators_query_starts_a_formatting_round() {
         let mut ground = asked(1);
         ground.question(NodeIndex(1), 2).expect("idle");
         assert_eq!(ground.format(2, &BLANK), Err(BootstrapRejection::Stale));
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_started_obeys_nobody() {
+    fn a_started_node_rejects_format_commands() {
         let mut ground = asked(1);
         ground.close().expect("not busy");
         assert_eq!(ground.format(1, &BLANK), Err(BootstrapRejection::Started));

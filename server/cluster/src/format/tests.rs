@@ -29,7 +29,7 @@ fn ours(position: u8, forming: bool) -> LocationContents {
 }
 
 #[test]
-fn blank_drives_found_a_deployment() {
+fn blank_drives_are_formatted_as_a_new_deployment() {
     let plan = plan(&[vec![LocationContents::Blank; 4]], counter()).expect("founds");
     assert_eq!((plan.forms, plan.founded_sets), (Some(SetIndex(0)), 1));
     assert_eq!(plan.maps[0].epoch, Epoch(1));
@@ -38,7 +38,7 @@ fn blank_drives_found_a_deployment() {
 }
 
 #[test]
-fn a_formation_that_was_cut_short_begins_anew_or_is_finished() {
+fn interrupted_formatting_is_restarted_or_finished() {
     let anew =
         [vec![ours(0, true), LocationContents::Blank, ours(2, true), LocationContents::Blank]];
     assert_eq!(plan(&anew, counter()).expect("founds").forms, Some(SetIndex(0)));
@@ -99,7 +99,7 @@ fn a_drive_that_the_newest_map_does_not_name_joins() {
 }
 
 #[test]
-fn a_replacement_that_never_joined_joins() {
+fn a_replacement_drive_that_is_in_no_map_yet_joins_its_set() {
     let LocationContents::Ours(mut candidate) = ours(1, false) else { unreachable!() };
     candidate.drive = DriveId(77);
     let found =
@@ -153,7 +153,7 @@ fn a_first_start_waits_for_every_node() {
 }
 
 #[test]
-fn the_first_node_forms_and_the_others_wait_for_it() {
+fn the_first_node_formats_and_the_others_wait_for_it() {
     let forming = || {
         vec![
             ours(0, true),
@@ -186,7 +186,7 @@ fn a_drive_of_another_node_that_cannot_be_used_is_waited_for() {
 }
 
 #[test]
-fn a_drive_that_cannot_be_used_ends_no_start_that_may_be_a_later_one() {
+fn an_unusable_drive_does_not_fail_a_start_that_may_not_be_the_first() {
     let unusable = LocationContents::Unusable("it does not answer".to_owned());
     let found = vec![
         unusable.clone(),
@@ -254,14 +254,14 @@ fn a_drive_in_the_wrong_position_proves_nothing() {
 }
 
 #[test]
-fn nobody_waits_for_drives_whose_nodes_have_answered() {
+fn a_start_does_not_wait_for_drives_that_their_nodes_report_as_unusable() {
     let gone = || LocationContents::Unusable("not there".to_owned());
     let found = vec![ours(0, false), gone(), gone(), gone()];
     assert!(matches!(decided(found, 0), Decision::Start(_)));
 }
 
 #[test]
-fn nothing_is_formed_where_a_formed_drive_is_known() {
+fn blank_drives_join_the_set_if_one_formatted_drive_is_known() {
     let found = vec![
         LocationContents::Blank,
         LocationContents::Blank,
@@ -273,7 +273,7 @@ fn nothing_is_formed_where_a_formed_drive_is_known() {
 }
 
 #[test]
-fn a_stray_of_another_deployment_is_refused_and_the_others_go_on() {
+fn a_drive_of_another_deployment_is_refused_and_the_node_starts() {
     let LocationContents::Ours(mut stray) = ours(1, false) else { unreachable!() };
     stray.deployment = DeploymentId(8);
     let found = vec![ours(0, false), LocationContents::Ours(stray), ours(2, false), ours(3, false)];

@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn rate_and_rest_follow_from_looks() {
+    fn rate_and_remaining_time_are_computed_from_polls() {
         let mut state = later(&set(0, 4, &[], &[1]), 100, 10);
         let fill = |state: &SetState| state.works[&DriveIndex(1)].fill.expect("it is blank");
         assert_eq!((fill(&state).bytes_per_second(), fill(&state).left()), (0, None));
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn one_line_an_interval() {
+    fn progress_is_logged_once_per_interval() {
         let mut progress = Progress::begin(0, 100, WallMs(0));
         let mut logged = 0;
         for _ in 0..180 {

@@ -83,7 +83,7 @@ async fn states(store: &SimStore, backlog: &mut Backlog, looks: usize) -> Vec<St
 }
 
 #[test]
-fn the_endpoints_answer_by_the_state() {
+fn the_health_endpoints_reflect_the_state_of_the_sets() {
     for (drives, state, writes, reads) in [
         ("vvvv", "healthy", true, true),
         ("vvvd", "degraded", true, true),
@@ -174,7 +174,7 @@ fn a_healthy_set_stays_healthy_under_load_and_any_node_may_stop() {
 }
 
 #[test]
-fn a_node_stays_while_an_object_needs_its_shard() {
+fn a_node_may_not_stop_while_an_object_needs_its_shard() {
     simulate(async |store| {
         take_offline(&store, &[3]);
         put(&store, "bucket", "key").await;
@@ -204,7 +204,7 @@ fn an_unrecoverable_object_does_not_block_maintenance() {
 
 #[test]
 #[ignore = "slow"]
-fn a_node_stays_when_the_check_cannot_tell() {
+fn a_node_may_not_stop_unless_the_check_proves_it_safe() {
     simulate(async |store| {
         assert_eq!(
             maintenance::check(&store, &places(1), &[], &connected_peer).await,

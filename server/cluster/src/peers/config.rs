@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn the_hash_tells_every_difference_and_no_spelling() {
+    fn the_topology_hash_changes_with_the_layout_but_not_with_its_spelling() {
         const PARITY: ClassParity = ClassParity { standard: 4, reduced_redundancy: 2 };
         let hash = |arguments: &[&str], set_drives, parity| {
             let topology = topology(arguments, set_drives);

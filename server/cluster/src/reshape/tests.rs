@@ -71,7 +71,7 @@ fn a_damaged_copy_is_ignored_and_none_is_replaced_by_an_older_one() {
 }
 
 #[test]
-fn only_the_committed_plan_lets_a_drive_of_its_own_time_be_deleted() {
+fn a_drive_is_deleted_only_under_the_committed_plan_that_it_took_part_in() {
     let drive = |formed| Identity {
         drive: DriveId(1),
         deployment: DeploymentId(1),

@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_drive_that_alone_is_silent_is_soon_dead() {
+    fn an_unresponsive_drive_among_responsive_ones_gets_the_short_timeout() {
         for drives in 2..=16 {
             assert_eq!(until_dead(&well(drives), &[1]), TIMEOUT, "{drives} drives");
         }
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn drives_that_are_silent_together_are_waited_for() {
+    fn drives_that_stall_together_get_the_long_timeout() {
         assert_eq!(until_dead(&well(4), &[0, 1, 2, 3]), SHARED_STALL_TIMEOUT);
         assert_eq!(until_dead(&well(4), &[0, 1, 2]), SHARED_STALL_TIMEOUT);
         assert_eq!(
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn other_sets_count_only_for_a_drive_that_has_none_of_its_own_beside_it() {
+    fn other_sets_are_compared_only_if_a_drive_is_the_only_local_one_of_its_set() {
         for (silent, timeout) in [(&[0][..], TIMEOUT), (&[0, 1, 2], SHARED_STALL_TIMEOUT)] {
             let stalls = well(silent.len() as u8);
             (0..8).for_each(|at| {
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn who_answers_first_after_a_common_silence_condemns_nobody() {
+    fn the_first_replies_after_a_shared_stall_do_not_time_out_the_last_drive() {
         let stalls = well(4);
         for _ in 0..40 {
             (0..4).for_each(|drive| {
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_core_that_stood_still_has_not_listened() {
+    fn a_stall_of_the_core_does_not_count_towards_the_timeout() {
         let stalls = well(4);
         let still = Duration::from_secs(20);
         for drive in [0, 1, 3] {
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn drives_whose_cores_stand_still_condemn_nobody() {
+    fn drives_on_stalled_cores_do_not_count_as_responsive() {
         let stalls = well(3);
         let is_dead = |naps: &u32| {
             stalls.goes_on(
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_left_is_no_company() {
+    fn a_closed_drive_does_not_count_as_responsive() {
         let stalls = well(2);
         stalls.leave(position(1));
         assert_eq!(until_dead(&stalls, &[0]), SHARED_STALL_TIMEOUT);

@@ -158,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_those_of_the_last_minute() {
+    fn mean_latencies_cover_only_the_last_minute() {
         let simulation = Simulation::new(1);
         let clock = simulation.group();
         simulation.block_on(&clock.clone(), async move {

@@ -135,7 +135,7 @@ mod tests {
     const AT_A_START: EmptyLocation = EmptyLocation { was_emptied: false, ..EMPTIED };
 
     #[test]
-    fn what_is_emptied_while_the_node_runs_is_filled_as_long_as_the_others_hold_everything() {
+    fn a_drive_emptied_at_run_time_is_replaced_while_parity_covers_the_missing_drives() {
         assert_eq!(EMPTIED.is_free(), Ok(()));
         assert_eq!(EmptyLocation { missing: 4, ..EMPTIED }.is_free(), Ok(()));
         let refused = EmptyLocation { missing: 5, ..EMPTIED }.is_free();
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_start_one_drive_is_replaced_and_not_at_once() {
+    fn after_a_start_only_a_single_empty_drive_is_replaced_and_after_a_grace_period() {
         let grace_period = MOUNT_GRACE_PERIOD;
         assert_eq!(AT_A_START.is_free(), Err(ReplacementBlocker::MayBeMounted { grace_period }));
         assert_eq!(EmptyLocation { empty_for: grace_period, ..AT_A_START }.is_free(), Ok(()));
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn the_operators_word_counts_where_there_is_something_to_fill_from() {
+    fn a_drive_marked_as_lost_is_replaced_only_if_enough_drives_remain_to_heal_it() {
         let given_up = EmptyLocation { is_given_up: true, missing: 6, ..AT_A_START };
         assert_eq!(given_up.is_free(), Ok(()));
         let none_left = EmptyLocation { missing: 9, ..given_up }.is_free();

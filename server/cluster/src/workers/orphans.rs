@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn a_drive_that_is_being_filled_keeps_orphans_of_an_object_that_is_lost() {
+    fn a_healing_drive_keeps_the_orphans_of_a_lost_object() {
         for (kind, left) in [(Kind::Lost, 1), (Kind::Tombstone, 0)] {
             let world = TestStore::new(2, 1_700_000_000_000);
             let (store, drives) = (world.store.for_records(), world.mailbox.drives.clone());
@@ -251,7 +251,7 @@ mod tests {
 
     #[test]
     #[ignore = "slow"]
-    fn orphans_are_gone_through_window_by_window() {
+    fn orphans_are_scanned_window_by_window() {
         const WINDOW: usize = WINDOW_PAGES * PAGE_PAYLOADS as usize;
         const ORPHANS: usize = WINDOW + 1000;
         let world = TestStore::new(1, 1_700_000_000_000);

@@ -64,7 +64,9 @@ impl Widening {
         }
         let (mut position, mut saved_at) = match self.in_progress.take() {
             Some(known) => known,
-            None => (StoredPass::from_json(store.values().get(&name).await?.unwrap_or_default()), began),
+            None => {
+                (StoredPass::from_json(store.values().get(&name).await?.unwrap_or_default()), began)
+            }
         };
         reporter.restore_last_pass(position.finished_ms.map(WallMs));
         if !position.is_due(clock.wall().0, self.period)

@@ -124,7 +124,7 @@ mod tests {
     const SECRET: &str = "MINIO_ROOT_PASSWORD";
 
     #[test]
-    fn what_stands_around_a_value_is_taken_off() {
+    fn whitespace_quotes_and_comments_are_stripped_from_a_value() {
         for written in
             ["eu\r", " eu\u{a0}", "\"eu\"", "'eu' # it's 'ours'", "“eu”", "eu #x", "eu# x"]
         {
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_is_doubted_and_never_changed() {
+    fn a_suspicious_secret_is_flagged_and_never_changed() {
         for written in ["secret\r", "secret ", "\"secret\"", "“secret”", "secret # mine"] {
             let read = of_process(SECRET, written);
             assert!(read.text == written && read.oddity.is_some(), "{read:?}");
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn in_a_file_quotes_leave_no_doubt() {
+    fn a_quoted_secret_in_a_file_is_not_flagged() {
         for (written, text) in [("' a # b ' # mine", " a # b "), (r##""a"#b""##, "a\"#b")] {
             assert_eq!(of_file(SECRET, written), Ok(ParsedValue { text, oddity: None }));
         }

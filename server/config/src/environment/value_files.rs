@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn a_variable_that_differs_from_its_file_is_used_and_questioned() {
+    fn a_variable_that_differs_from_its_file_wins_and_is_flagged_as_a_likely_mistake() {
         for (name, file) in [
             ("MINIO_ROOT_USER", "BASALT_ROOT_USER_FILE"),
             ("MINIO_ROOT_USER", "MINIO_ACCESS_KEY_FILE"),
@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn only_secrets_are_questioned() {
+    fn a_non_secret_variable_that_differs_from_its_file_only_gets_a_warning() {
         let environment = load(&[("MINIO_BROWSER", "off"), ("MINIO_BROWSER_FILE", "user")]);
         assert_eq!(environment.doubts().count(), 0);
         assert!(warnings(&environment).contains("MINIO_BROWSER has another value"));

@@ -57,7 +57,7 @@ fn variables_that_security_depends_on_stop_the_start() {
 }
 
 #[test]
-fn values_that_ask_for_nothing_are_named_in_a_warning() {
+fn harmless_ignored_variables_are_named_in_a_warning() {
     for variables in [
         "MINIO_IDENTITY_TLS_ENABLE=off MINIO_IDENTITY_TLS_SKIP_VERIFY=on",
         "MINIO_IDENTITY_OPENID_VENDOR_a=keycloak MINIO_IDENTITY_OPENID_ENABLE_a=off",

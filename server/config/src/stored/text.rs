@@ -337,7 +337,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_target_of_events_is_on_once_it_is_set() {
+    fn an_event_target_is_enabled_once_it_is_configured() {
         let output =
             |stored: &Stored| stored.lines("notify_webhook", &Environment::of(&[])).unwrap();
         let unset = Stored::default();
@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn a_webhook_is_off_for_want_of_an_endpoint_and_no_longer() {
+    fn a_webhook_is_enabled_by_its_endpoint_unless_explicitly_disabled() {
         for name in ["audit_webhook", "logger_webhook"] {
             let output = |stored: &Stored| stored.lines(name, &Environment::of(&[])).unwrap();
             let unset = Stored::default();
@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_say_what_they_are_meant_to() {
+    fn key_value_pairs_are_parsed_with_quotes_and_spaces() {
         let of = |text: &str| pairs(text).map(|pairs| pairs.into_iter().collect::<Vec<_>>());
         let pair = |key: &str, value: &str| (key.to_owned(), value.to_owned());
         assert_eq!(of("a=1 b=x=y  c="), Ok(vec![pair("a", "1"), pair("b", "x=y"), pair("c", "")]));
@@ -384,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_here_is_refused_by_name() {
+    fn unsupported_settings_and_invalid_values_are_refused_by_name() {
         let set = |text: &str| Stored::default().with(text);
         for (text, named) in [
             ("nosuchsystem a=b", "nosuchsystem"),
@@ -409,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn an_export_says_it_all_and_comes_back() {
+    fn an_export_is_complete_and_round_trips_through_import() {
         let environment = Environment::of(&[("MINIO_STORAGE_CLASS_RRS", "EC:1")]);
         let stored = Stored::default().with(
             "storage_class standard=EC:3\r\napi cors_allow_origin='a, b' comment='for pages'",
@@ -476,7 +476,7 @@ mod tests {
 
     /// Its exports name every setting, and nobody who takes them over wants to have drives verified no more.
     #[test]
-    fn an_export_of_minio_keeps_drives_verified() {
+    fn importing_a_minio_export_does_not_disable_the_scrub() {
         let text = "subnet license= api_key= proxy=\n# callhome enable=off frequency=24h\n\
                     drive max_timeout=30s\nheal bitrotscan=off max_sleep=250ms max_io=100 drive_workers=\n";
         assert_eq!(Stored::default().with_exported(text), Ok(Stored::default()));
@@ -515,7 +515,7 @@ mod tests {
 
     /// Consoles have a page for each subsystem, and send all fields of it.
     #[test]
-    fn what_minio_has_beside_is_off() {
+    fn unimplemented_minio_subsystems_are_shown_and_accepted_as_disabled() {
         let (none, environment) = (Stored::default(), Environment::default());
         assert_eq!(none.lines("etcd", &environment).as_deref(), Ok("etcd enable=off\n"));
         let off = "notify_nsq:a enable=off auth_token=hidden";

@@ -54,7 +54,7 @@ mod tests {
     }
 
     #[test]
-    fn as_people_read_it() {
+    fn sizes_are_formatted_in_binary_units() {
         let cases = [(0, "0 B"), (1023, "1023 B"), (12 * TIB, "12 TiB"), (TIB * 3 / 2, "1.5 TiB")];
         for (bytes, expected) in cases {
             assert_eq!(text(bytes), expected);

@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn zeros_pad_to_the_width_of_the_last() {
+    fn leading_zeros_pad_to_the_width_of_the_last_number() {
         assert_eq!(expand("/d{09...11}"), ["/d09", "/d10", "/d11"]);
         assert_eq!(expand("/d{1...003}"), ["/d001", "/d002", "/d003"]);
         assert_eq!(expand("/d{8...10}"), ["/d8", "/d9", "/d10"]);
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_a_range_is_refused() {
+    fn malformed_or_oversized_ranges_are_refused() {
         for argument in [
             "/d{1..4}",
             "/d{1....4}",

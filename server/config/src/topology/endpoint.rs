@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn directories_become_absolute_and_plain() {
+    fn directory_paths_are_made_absolute_and_normalised() {
         for (text, expected) in [
             ("/data", "/data"),
             ("/data/", "/data"),
@@ -113,14 +113,14 @@ mod tests {
     }
 
     #[test]
-    fn no_directory() {
+    fn an_empty_path_or_the_root_directory_is_refused() {
         for text in ["", "/", "//", "/.", "/.."] {
             assert!(parse(text).unwrap_err().what.contains("cannot be a drive"), "{text}");
         }
     }
 
     #[test]
-    fn a_lost_scheme_is_noticed() {
+    fn a_url_without_its_scheme_is_refused() {
         for text in [
             "10.0.0.1",
             "10.0.0.1:9000/data",

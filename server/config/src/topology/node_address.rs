@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn what_names_no_node() {
+    fn malformed_node_addresses_are_refused() {
         for (authority, cause) in [
             ("", "no host"),
             (":9000", "no host"),

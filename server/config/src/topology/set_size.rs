@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_divided_or_is_not_symmetric_is_refused() {
+    fn indivisible_or_asymmetric_drive_counts_are_refused() {
         for drives in [0, 1, 17, 19, 289] {
             assert_eq!(size(drives, drives, 1), Err(SetSizeError::Indivisible { drives }));
         }
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wanted_size_needs_no_symmetry_but_must_divide() {
+    fn an_explicit_set_size_needs_no_symmetry_but_must_divide_the_drive_count() {
         let wanted = |drives, leftmost, wanted| {
             set_size(Shape { drives, leftmost: Some(leftmost), nodes: leftmost }, Some(wanted))
         };
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_of_drives_that_would_do() {
+    fn the_nearest_divisible_drive_counts_are_found() {
         assert_eq!(divisible_near(17), (Some(16), 18));
         assert_eq!(divisible_near(1), (None, 2));
     }

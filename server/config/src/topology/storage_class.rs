@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn reduced_follows_standard() {
+    fn the_default_reduced_redundancy_parity_follows_the_standard_parity() {
         let reduced =
             |standard| classes(Some(standard), None).on_set(16).unwrap().reduced_redundancy;
         assert_eq!([0, 1, 2, 3, 4, 8].map(reduced), [0, 1, 1, 2, 2, 2]);

@@ -32,7 +32,7 @@ fn pools_and_sets() {
 }
 
 #[test]
-fn sets_are_runs_of_the_expanded_order() {
+fn sets_are_consecutive_drives_in_expansion_order() {
     let topology = parse_with(&["/host{1...2}/d{1...4}"], Some(4)).unwrap();
     let sets: Vec<Vec<&str>> = topology
         .sets()
@@ -161,13 +161,13 @@ fn every_refusal_says_what_is_wrong() {
 }
 
 #[test]
-fn there_is_a_most_of_nodes() {
+fn too_many_nodes_are_refused() {
     let refused = parse(&["http://n{1...65552}/d"]).unwrap_err();
     assert!(refused.what.contains("too many nodes"), "{refused}");
 }
 
 #[test]
-fn there_is_a_most_of_sets() {
+fn too_many_sets_are_refused() {
     let refused = parse_with(&["/a{1...32770}"], Some(2)).unwrap_err();
     assert!(refused.what.contains("16385 sets"), "{refused}");
 }

@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_worse_layout_has_a_nearest_good_one() {
+    fn the_nearest_good_layout_is_found_for_a_worse_one() {
         let (before, after) = (of("http://n{1...4}/d{1...4}"), of("http://n{1...4}/d{1...5}"));
         assert!(after.tolerates_less_than(before) && after.data_drives() < before.data_drives());
         let good = after.nearest_good(before, StorageClasses::default()).unwrap();

@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_back() {
+    fn exclusions_survive_encoding_and_decoding() {
         for exempt in [exempt(false, &[]), exempt(true, &[]), exempt(false, &["a", "*/é"])] {
             let mut bytes = BytesMut::new();
             exempt.encode_prefixes_into(&mut bytes);

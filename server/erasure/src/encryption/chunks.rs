@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn every_range_at_the_edges_of_packages_comes_back() {
+    fn every_range_at_chunk_boundaries_is_decrypted() {
         let edges = [0, 1, PLAIN - 1, PLAIN, PLAIN + 1, 2 * PLAIN, 3 * PLAIN - 1, 3 * PLAIN + 5];
         for length in edges.into_iter().skip(1) {
             let (chunks, plain) = (of(3, length), plain(length));
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_altered_moved_cut_or_mixed_is_not_given_out() {
+    fn altered_moved_truncated_or_mixed_chunks_are_rejected() {
         let chunks = of(1, 3 * PLAIN);
         let stored = packed(chunks);
         let whole = |stored: &[u8]| read(chunks, stored, 0, 3 * PLAIN);

@@ -224,7 +224,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_envelope_opens_with_its_key_and_as_it_was_written() {
+    fn an_envelope_opens_only_with_its_key_and_if_unaltered() {
         let named = Encryption::Master { name: "key".to_owned(), context: "e30=".to_owned() };
         let under_named_key = ObjectKey::wrap_under_named_key([1; 32], &named, &[7; 32]);
         let keys = [Encryption::Server, named, Encryption::Customer]

@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_drives_of_a_lost_set_are_given_up() {
+    fn only_the_drives_of_a_lost_set_count_as_abandoned() {
         let (at, new) = (|term| raised_to(Epoch(7), term), of_replacement(3));
         assert!(!is_given_up(at(0), at(0), at(1)), "its set is raised next");
         assert!(!is_given_up(at(0), at(3), new), "it was offline, and its set was not");

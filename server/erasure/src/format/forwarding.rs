@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_sealed_comes_back_byte_for_byte() {
+    fn a_forwarding_record_preserves_its_head_byte_for_byte() {
         let lineages = [
             None,
             Some(Lineage::default()),

@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn a_manifest_of_any_length_comes_back_and_never_travels() {
+    fn a_manifest_of_any_length_round_trips_and_is_too_large_to_be_co_staged() {
         for count in [17, 146, 147, 1000] {
             let payloads: Vec<Layout> = (1..=count).map(layout).collect();
             let bytes = encode(&payloads, &Bytes::from_static(b"table"));

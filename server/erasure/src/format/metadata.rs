@@ -276,7 +276,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn headers_and_checksums_come_back_as_they_were() {
+    fn headers_and_checksums_survive_encoding_and_decoding() {
         let metadata = vec![
             ("content-type".to_owned(), "text/plain".to_owned()),
             ("x-amz-meta-empty".to_owned(), String::new()),
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn cut_bytes_are_refused() {
+    fn truncated_metadata_and_checksums_are_refused() {
         let bytes = encode_metadata(&vec![("a".to_owned(), "bc".to_owned())], &Vec::new());
         for length in 1..bytes.len() {
             assert_eq!(decode_metadata(bytes.slice(..length)), None);

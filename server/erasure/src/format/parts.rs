@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_come_back_with_their_places() {
+    fn parts_are_decoded_with_their_byte_ranges() {
         let parts = decode(encode(&[entry(1, 10, true), entry(7, 0, true)])).expect("decodes");
         assert_eq!(parts[0].span, Span { start: 0, end: 10 });
         assert_eq!((parts[1].number, parts[1].span), (7, Span { start: 10, end: 10 }));
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn cut_tables_are_refused() {
+    fn truncated_part_tables_are_refused() {
         let bytes = encode(&[entry(1, 10, true), entry(2, 5, true)]);
         for length in 0..bytes.len() {
             assert_eq!(decode(bytes.slice(..length)), None, "{length}");

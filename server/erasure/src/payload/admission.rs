@@ -264,7 +264,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_line_is_served_in_order_and_the_limit_holds() {
+    fn the_queue_is_served_in_order_and_the_limit_holds() {
         let simulation = Simulation::new(1);
         let clock = simulation.group();
         let room = Admission::new(10);
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn who_waits_too_long_is_refused_and_does_not_hold_the_line() {
+    fn a_request_that_waits_too_long_is_refused_and_leaves_the_queue() {
         let simulation = Simulation::new(2);
         let clock = simulation.group();
         let room = Admission::new(10);

@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn shards_that_are_wrong_in_different_stripes_help_each_other() {
+    fn shards_that_are_corrupt_in_different_stripes_are_still_decoded() {
         assert_eq!(
             read(&[(0, 0), (2, 1), (1, 2)]),
             (6, vec![DecodeBlocker::Wrong(0), DecodeBlocker::Wrong(1)])
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_rebuilt_from_what_is_wrong() {
+    fn corrupt_shards_are_not_used_for_a_rebuild() {
         let hindrances =
             vec![DecodeBlocker::Wrong(1), DecodeBlocker::Wrong(2), DecodeBlocker::Short];
         assert_eq!(read(&[(1, 1), (2, 1)]), (3, hindrances));

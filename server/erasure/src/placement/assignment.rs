@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn it_begins_as_founded() {
+    fn the_initial_assignment_matches_the_static_placement() {
         for sets in [1, 2, 5, 48, 16_384] {
             let founded = Assignment::founded(sets);
             let of = |partition| set_of(Partition(partition), usize::from(sets));
@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn sets_that_enter_get_their_share_from_older_ones() {
+    fn added_sets_get_their_share_of_partitions_from_older_ones() {
         for (founded, shares) in [
             (1, vec![10, 10]),
             (2, vec![7, 7, 7]),
@@ -380,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_assignment_is_refused() {
+    fn malformed_and_oversized_assignments_are_refused() {
         let good = Assignment::founded(3).entered(&[1; 4]).encode().expect("short");
         assert!(Assignment::decode(good.clone()).is_some());
         for length in 0..good.len() {

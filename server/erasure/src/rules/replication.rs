@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn the_highest_rule_that_holds_decides_for_its_target() {
+    fn the_matching_rule_with_the_highest_priority_decides_for_its_target() {
         let tags = vec![("a".to_owned(), "b".to_owned())];
         let rules = Rules(vec![
             rule(1, 1, ""),
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn an_arn_tells_its_target() {
+    fn a_target_id_is_parsed_from_its_arn() {
         assert_eq!(uuid(u128::MAX), "ffffffff-ffff-4fff-bfff-ffffffffffff");
         let arn = format!("{ARN_PREFIX}eu:{}:bucket", uuid(0xab << 96));
         assert_eq!(TargetId::of_arn(&arn), Some(TargetId(0xab)));

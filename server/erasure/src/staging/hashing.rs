@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn bodies_taken_together_have_the_hashes_of_bodies_alone() {
+    fn batched_hashing_gives_the_same_hashes_as_hashing_each_body_alone() {
         let hashing = Hashing::default();
         let bodies = (0..5usize).map(|number| {
             let hashing = hashing.clone();
@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn a_body_goes_elsewhere_while_it_is_alone_and_has_the_same_hashes() {
+    fn hashing_is_offloaded_while_a_body_is_alone_and_gives_the_same_hashes() {
         let simulation = Simulation::new(1);
         let runtime = simulation.group();
         simulation.block_on(&runtime.clone(), async move {
@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn lone_bodies_share_lanes_only_while_most_cores_have_one() {
+    fn cores_share_hash_lanes_only_while_most_of_them_have_a_single_body() {
         let simulation = Simulation::new(1);
         let runtime = simulation.group();
         simulation.block_on(&runtime.clone(), async move {
@@ -384,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn a_body_that_is_given_up_leaves_nothing() {
+    fn a_dropped_body_does_not_affect_the_next_hash() {
         let hashing = Hashing::default();
         let mut given_up = hashing.begin();
         given_up.push(Bytes::from_static(b"half"));

@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_is_good_with_its_page_and_secret_until_its_end() {
+    fn a_session_is_valid_only_with_its_page_token_and_secret_until_it_expires() {
         for session_token in [None, Some("t".repeat(6 << 10))] {
             let session = Session {
                 access_key: "änn~;".into(),
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_of_a_cookie_can_be_changed_or_cut_off() {
+    fn a_modified_or_truncated_cookie_is_rejected() {
         let session_token = Some("token".to_owned());
         let session =
             Session { access_key: "ann".into(), session_token, ends_ms: 100, lifetime: LIFETIME };

@@ -262,7 +262,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_user_stands_as_documented() {
+    fn a_user_is_stored_in_the_documented_format() {
         let user = User {
             secret: Secret::new("never shown"),
             enabled: true,

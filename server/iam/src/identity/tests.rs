@@ -55,7 +55,7 @@ async fn found(core: &Core, access_key: &str) -> Option<(String, Option<usize>)>
 }
 
 #[test]
-fn what_is_changed_binds_everywhere_once_it_is_published() {
+fn a_published_change_takes_effect_on_every_core() {
     run(1, async |here, there| {
         let alice = |policies| Some(("alice".to_owned(), Some(policies)));
         assert_eq!(found(&there, "alice").await, None);
@@ -87,7 +87,7 @@ fn what_is_changed_binds_everywhere_once_it_is_published() {
 
 /// Its maker may fail between the change and the word of it.
 #[test]
-fn a_change_that_was_never_published_binds_within_a_minute() {
+fn an_unpublished_user_change_takes_effect_within_a_minute() {
     run(2, async |here, there| {
         set(&here, "alice", Some(user("alice-secret"))).await;
         here.publish().await.expect("published");
@@ -99,7 +99,7 @@ fn a_change_that_was_never_published_binds_within_a_minute() {
 }
 
 #[test]
-fn so_does_that_of_a_policy() {
+fn an_unpublished_policy_change_takes_effect_within_a_minute() {
     run(2, async |here, there| {
         let policies = vec!["own".to_owned()];
         set(&here, "alice", Some(User { policies, ..user("alice-secret") })).await;
@@ -113,7 +113,7 @@ fn so_does_that_of_a_policy() {
 }
 
 #[test]
-fn tokens_of_a_declared_user_end_with_its_secret() {
+fn tokens_of_a_file_user_become_invalid_when_its_secret_changes() {
     let world = TestStore::new(2, NOW_MS);
     let declaring = |secret: &str| {
         let owner = subject::Owner {
@@ -136,7 +136,7 @@ fn tokens_of_a_declared_user_end_with_its_secret() {
 }
 
 #[test]
-fn nothing_is_asked_of_the_drives_while_nothing_changes() {
+fn repeated_lookups_do_not_read_the_drives() {
     run(3, async |here, _| {
         set(&here, "alice", Some(user("alice-secret"))).await;
         let began = here.store.runtime().now();
@@ -153,7 +153,7 @@ fn nothing_is_asked_of_the_drives_while_nothing_changes() {
 
 /// What somebody says of itself may be as long as a body.
 #[test]
-fn nobody_has_a_name_without_end() {
+fn an_overlong_name_is_never_found_and_cannot_be_stored() {
     run(10, async |here, _| {
         let long = "a".repeat(5000);
         assert_eq!(here.read::<User>(&long).await, Ok(None));
@@ -164,7 +164,7 @@ fn nobody_has_a_name_without_end() {
 }
 
 #[test]
-fn further_keys_have_the_rights_of_their_parent() {
+fn service_accounts_have_the_rights_of_their_parent() {
     run(4, async |here, _| {
         let key = |parent: &str| AccessKey {
             parent: parent.to_owned(),
@@ -189,7 +189,7 @@ fn further_keys_have_the_rights_of_their_parent() {
 }
 
 #[test]
-fn two_who_change_the_same_lose_nothing() {
+fn concurrent_changes_to_one_user_are_both_kept() {
     run(5, async |here, there| {
         set(&here, "alice", Some(user("alice-secret"))).await;
         let joins = async |core: &Core, group: &str| {
@@ -208,7 +208,7 @@ fn two_who_change_the_same_lose_nothing() {
 }
 
 #[test]
-fn secrets_are_sealed_for_their_place() {
+fn secrets_are_encrypted_and_bound_to_their_record() {
     run(6, async |here, _| {
         set(&here, "alice", Some(user("alice-secret"))).await;
         set(&here, "bob", Some(user("bobs-secret"))).await;
@@ -222,7 +222,7 @@ fn secrets_are_sealed_for_their_place() {
 }
 
 #[test]
-fn new_root_credentials_keep_the_users_and_leave_nothing_to_the_old_ones() {
+fn rotating_root_credentials_keeps_the_users_and_locks_out_the_old_credentials() {
     let world = TestStore::new(7, NOW_MS).upgraded();
     let with = |wrapping| with(&world, wrapping);
     let old = with(WrappingKeys::new(KEY, Vec::new()));
@@ -260,7 +260,7 @@ async fn kept_keys(core: &Core) -> Vec<serde_json::Value> {
 }
 
 #[test]
-fn every_start_may_bring_new_root_credentials_however_short_it_is() {
+fn root_credentials_can_be_rotated_at_each_of_many_quick_restarts() {
     let world = TestStore::new(7, NOW_MS).upgraded();
     let start = |number| with(&world, WrappingKeys::new([number; 32], vec![[number - 1; 32]]));
     let starts: Vec<Core> = (1..=50).map(start).collect();
@@ -277,7 +277,7 @@ fn every_start_may_bring_new_root_credentials_however_short_it_is() {
 }
 
 #[test]
-fn what_is_written_late_with_the_old_key_is_not_lost_to_nodes_that_start_one_after_the_other() {
+fn a_late_write_with_the_old_key_survives_staggered_node_starts() {
     let world = TestStore::new(7, NOW_MS).upgraded();
     let with_both_keys = || with(&world, WrappingKeys::new([8; 32], vec![KEY]));
     let (old, one, other, runtime) =
@@ -302,7 +302,7 @@ fn what_is_written_late_with_the_old_key_is_not_lost_to_nodes_that_start_one_aft
 }
 
 #[test]
-fn a_key_that_drives_could_not_veil_is_renewed_at_the_end_of_the_upgrade() {
+fn a_key_not_protected_by_drive_keys_is_rotated_when_the_upgrade_ends() {
     for (upgraded_after_ms, newest) in [(1_000, 0), (60_000, 1)] {
         let world = TestStore::new(7, NOW_MS);
         let (other, core, runtime) = (core(&world), core(&world), world.runtime.clone());
@@ -327,7 +327,7 @@ fn a_key_that_drives_could_not_veil_is_renewed_at_the_end_of_the_upgrade() {
 }
 
 #[test]
-fn temporary_credentials_end() {
+fn temporary_credentials_end_when_revoked_or_when_their_user_is_removed() {
     run(8, async |here, there| {
         set(&here, "alice", Some(user("alice-secret"))).await;
         let made = here.make_temporary(Holder::User("alice"), Duration::from_secs(900), None).await;
@@ -385,7 +385,7 @@ async fn look_forever(core: Core, acknowledged: Acknowledged) {
 
 /// Drives that answer late or not at all, and cores that look at any time.
 #[test]
-fn rights_end_and_begin_everywhere_when_that_is_acknowledged() {
+fn enabling_or_disabling_a_user_is_in_force_on_every_core_once_acknowledged() {
     let mut acknowledged_in_all = 0;
     for seed in 0..24 {
         let world = TestStore::new(seed, NOW_MS);
@@ -433,7 +433,7 @@ fn rights_end_and_begin_everywhere_when_that_is_acknowledged() {
 
 /// A core that nobody but holders of tokens asks learns of changes all the same.
 #[test]
-fn tokens_go_by_the_policies_of_the_moment() {
+fn temporary_credentials_follow_the_current_policies() {
     run(9, async |here, there| {
         let policy = |action: &str| NamedPolicy {
             document: format!(
@@ -468,7 +468,7 @@ fn tokens_go_by_the_policies_of_the_moment() {
 
 /// As whoever removes something looks for those that refer to it.
 #[test]
-fn those_that_name_something_are_found_among_many() {
+fn a_filtered_listing_finds_the_records_that_refer_to_a_name() {
     run(11, async |here, _| {
         let odd = "a \"quoted\" team";
         for (name, groups) in [("alice", vec![odd, "b"]), ("bob", vec!["team"]), ("carol", vec![])]
@@ -506,7 +506,7 @@ async fn is_good(core: &Core, made: &TemporaryCredentials) -> bool {
 }
 
 #[test]
-fn root_takes_its_keys_to_a_new_name_and_nobody_elses() {
+fn a_renamed_root_keeps_its_service_accounts_and_gains_no_others() {
     let world = TestStore::new(1, NOW_MS);
     let (old, new) = (with_root(&world, "root", 1), with_root(&world, "alice", 2));
     world.simulation.block_on(&world.runtime, async move {
@@ -534,7 +534,7 @@ fn root_takes_its_keys_to_a_new_name_and_nobody_elses() {
 }
 
 #[test]
-fn who_knew_former_credentials_keeps_no_session() {
+fn rotating_root_credentials_invalidates_earlier_sessions() {
     let world = TestStore::new(1, NOW_MS);
     let (old, new) = (with_root(&world, "root", 1), with_root(&world, "root", 2));
     let renewing = with(&world, WrappingKeys::new([8; 32], vec![KEY]));
@@ -548,7 +548,7 @@ fn who_knew_former_credentials_keeps_no_session() {
 }
 
 #[test]
-fn the_newest_sessions_are_noted_and_all_are_good() {
+fn only_the_newest_sessions_are_listed_but_all_stay_valid() {
     let world = TestStore::new(1, NOW_MS);
     let (core, off) = (core(&world), Rc::clone(&world.mailbox.off));
     world.simulation.block_on(&world.runtime, async move {

@@ -409,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn a_buckets_policy_never_speaks_of_administration() {
+    fn a_bucket_policy_cannot_name_admin_actions() {
         let of = |pattern, home| named(pattern, home).map(|found| found.into_iter().collect());
         assert_eq!(of("admin:CreateUser", PolicyOwner::User), Ok(vec![Action::CreateUser]));
         assert_eq!(of("kms:getpolicy", PolicyOwner::User), Ok(vec![Action::KeysGetPolicy]));

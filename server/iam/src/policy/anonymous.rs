@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn the_answer_agrees_with_the_decisions() {
+    fn reported_anonymous_access_agrees_with_policy_evaluation() {
         let patterns = [
             "b*",
             "b/*",

@@ -38,7 +38,7 @@ mod tests {
     use crate::policy::{AccessRequest, Policy, Resource, Verdict, decide};
 
     #[test]
-    fn each_allows_what_it_is_called() {
+    fn each_built_in_policy_allows_the_expected_actions() {
         use Action::{
             CreateUser, DeleteObject, GetObject, GetObjectVersion, KeysCreateKey, PutObject,
             ServerInfo,

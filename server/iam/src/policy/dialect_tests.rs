@@ -28,7 +28,7 @@ fn verdicts(statement: &Value, action: Action, resource: Resource<'_>) -> [Verdi
 }
 
 #[test]
-fn what_an_identity_is_allowed_or_denied_covers_versions() {
+fn an_action_in_an_identity_policy_also_covers_its_version_action() {
     for (name, asked, resource) in [
         ("s3:GetObject", Action::GetObjectVersion, OBJECT),
         ("s3:DeleteObject", Action::DeleteObjectVersion, OBJECT),
@@ -53,7 +53,7 @@ fn what_an_identity_is_allowed_or_denied_covers_versions() {
 }
 
 #[test]
-fn all_that_is_in_a_bucket_covers_the_bucket_for_an_identity() {
+fn bucket_slash_star_in_an_identity_policy_also_covers_the_bucket() {
     let on = |effect: &str, path: &str| json!({"Effect": effect, "Action": "s3:*", "Resource": format!("arn:aws:s3:::{path}")});
     let listing = |statement: Value, bucket| verdicts(&statement, Action::ListBucket, bucket);
     assert_eq!(listing(on("Allow", "bucket/*"), BUCKET), [Allowed, Silent, Silent]);
@@ -65,7 +65,7 @@ fn all_that_is_in_a_bucket_covers_the_bucket_for_an_identity() {
 }
 
 #[test]
-fn a_plain_operator_asks_for_one_of_several_values() {
+fn an_operator_without_a_quantifier_matches_any_value_of_a_multi_valued_key() {
     for (operator, expected) in
         [("StringEquals", [Allowed, Silent]), ("StringNotEquals", [Silent, Allowed])]
     {
@@ -95,14 +95,14 @@ fn a_plain_operator_asks_for_one_of_several_values() {
 }
 
 #[test]
-fn keys_of_object_lock_are_understood_and_absent() {
+fn an_absent_object_lock_key_satisfies_a_negated_condition() {
     let condition = json!({"StringNotEquals": {"s3:object-lock-mode": "COMPLIANCE"}});
     let statement = json!({"Effect": "Deny", "Action": "s3:PutObject", "Resource": "*", "Condition": condition});
     assert_eq!(verdicts(&statement, Action::PutObject, OBJECT), [Denied; 3]);
 }
 
 #[test]
-fn two_stars_are_one_and_an_empty_list_is_none() {
+fn a_double_star_equals_one_star_and_an_empty_not_resource_is_ignored() {
     let statement = json!({"Effect": "Allow", "Action": "s3:*", "Resource": ["**"]});
     assert_eq!(verdicts(&statement, Action::GetObject, OBJECT), [Allowed; 3]);
     let of_all = |resource| json!({"Effect": "Allow", "Action": "*", "Resource": resource});
@@ -113,7 +113,7 @@ fn two_stars_are_one_and_an_empty_list_is_none() {
 }
 
 #[test]
-fn who_is_denied_all_on_all_buckets_administers_nothing() {
+fn denying_everything_on_all_buckets_also_denies_admin_actions() {
     for (effect, path, expected) in [
         ("Deny", "*", Denied),
         ("Deny", "*/*", Denied),

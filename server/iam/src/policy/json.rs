@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_document_is_read_as_it_stands() {
+    fn parsing_preserves_the_order_and_case_of_members() {
         let text = |text: &str| Json::Text(text.to_owned());
         let parsed = Json::parse(br#"{"a": ["x", 1, true, null], "A": {}}"#);
         let list = vec![text("x"), Json::Integer(1), Json::Flag(true), Json::Null];
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn what_two_readers_could_read_differently_is_refused() {
+    fn ambiguous_or_malformed_json_is_refused() {
         for text in [
             r#"{"a": 1, "a": 1}"#,
             r#"{"a": 1, "\u0061": 2}"#,

@@ -297,7 +297,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_are_known_without_case_and_tags_with_it() {
+    fn key_names_are_case_insensitive_and_tag_names_case_sensitive() {
         assert_eq!(Key::parse("AWS:sourceip"), Some(Key::Named(Name::SourceIp)));
         let tag = |key: &str| Some(Key::ExistingObjectTag(key.to_owned()));
         assert_eq!(Key::parse("s3:existingobjecttag/Team/a"), tag("Team/a"));
@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_stand_for_texts() {
+    fn single_valued_keys_expand_to_text_as_variables() {
         let mut facts = ConditionValues::default();
         facts.set_text(Name::UserName, "alice");
         facts.set(Key::Named(Name::CurrentTime), ConditionValue::Moment(1_369_353_600));
@@ -329,7 +329,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "cannot be")]
-    fn a_fact_of_the_wrong_kind_decides_nothing() {
+    fn setting_a_value_of_the_wrong_type_panics() {
         ConditionValues::default().set_text(Name::SourceIp, "10.0.0.1");
     }
 }

@@ -434,7 +434,7 @@ mod tests {
 
     /// A known class: a user named `*` was given every other user's folder.
     #[test]
-    fn what_a_variable_stands_for_is_no_pattern() {
+    fn the_value_of_a_variable_is_matched_literally() {
         let mut facts = ConditionValues::default();
         let home = pattern("home/${aws:username}/*");
         assert!(!home.matches("home//x", &facts), "without a value nothing matches");

@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn principals_include_whom_they_name() {
+    fn principals_match_only_the_callers_that_they_name() {
         let table = [
             (r#""*""#, true, true, true),
             (r#"{"AWS": "*"}"#, true, true, true),
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn all_but_some_are_denied_with_the_unknown_among_them() {
+    fn not_principal_matches_all_other_callers_including_anonymous_ones() {
         let others = parse(r#"{"AWS": "alice"}"#, true, Effect::Deny).expect("parses");
         assert!(others.include(&Caller::Anonymous) && others.include(&user("bob")));
         assert!(!others.include(&user("alice")));
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn whom_nobody_can_be_is_refused() {
+    fn invalid_or_unsupported_principals_are_refused() {
         for json in [
             r#""alice""#,
             r#"["*"]"#,

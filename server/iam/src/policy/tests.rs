@@ -52,7 +52,7 @@ fn ask<'a>(
 
 /// Nothing is allowed that no statement allows; the absence of a denial is no permission.
 #[test]
-fn silence_allows_nothing() {
+fn a_request_is_not_allowed_without_a_matching_allow() {
     let read = policy(&allow("s3:GetObject", "bucket/*"));
     let object = Resource::Object(BUCKET, "key");
     let anonymous = Caller::Anonymous;
@@ -66,7 +66,7 @@ fn silence_allows_nothing() {
 
 /// A known class: a denial was looked at only where nothing had allowed yet.
 #[test]
-fn a_denial_wins_wherever_it_stands() {
+fn an_explicit_deny_wins_in_any_order_of_statements_and_policies() {
     let both = |first: &str, second: &str| policy(&format!("{first}, {second}"));
     let (yes, no) = (allow("s3:*", "bucket/*"), deny("s3:DeleteObject", "bucket/keep/*"));
     let own = of_user(r#"{"Effect": "Allow", "Action": "s3:*", "Resource": "*"}"#);
@@ -88,7 +88,7 @@ fn a_denial_wins_wherever_it_stands() {
 }
 
 #[test]
-fn resources_are_what_they_say() {
+fn resources_are_matched_without_path_normalization() {
     let table = [
         ("bucket", Resource::Bucket(BUCKET), true),
         ("bucket", Resource::Object(BUCKET, "a"), false),
@@ -111,7 +111,7 @@ fn resources_are_what_they_say() {
 }
 
 #[test]
-fn negated_elements_are_all_but_what_they_name() {
+fn not_action_and_not_resource_match_everything_else() {
     let all_but = |effect: &str, action: &str, resource: &str| {
         policy(&format!(
             r#"{{"Effect": "{effect}", "Principal": "*", "{action}": "s3:DeleteObject",
@@ -133,7 +133,7 @@ fn negated_elements_are_all_but_what_they_name() {
 
 /// A variable without a value must not open what is denied to all but its own.
 #[test]
-fn who_has_no_name_is_denied_what_is_not_its_own() {
+fn an_anonymous_caller_is_not_exempted_by_a_not_resource_with_a_username() {
     let homes = policy(
         r#"{"Effect": "Deny", "Principal": "*", "Action": "s3:*",
         "NotResource": "arn:aws:s3:::bucket/home/${aws:username}/*"}"#,
@@ -148,7 +148,7 @@ fn who_has_no_name_is_denied_what_is_not_its_own() {
 }
 
 #[test]
-fn the_old_version_knows_no_variables() {
+fn policy_version_2008_does_not_expand_variables() {
     let text = |version: &str| {
         let statement = allow("s3:GetObject", "bucket/${aws:username}");
         format!(r#"{{{version} "Statement": {statement}}}"#)
@@ -189,7 +189,7 @@ fn all_conditions_of_a_statement_must_hold() {
 }
 
 #[test]
-fn policies_that_speak_of_an_objects_tags_say_so() {
+fn a_policy_reports_whether_it_uses_existing_object_tags() {
     let condition = |condition: &str| {
         policy(&format!(
             r#"{{"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject",
@@ -206,7 +206,7 @@ fn policies_that_speak_of_an_objects_tags_say_so() {
 }
 
 #[test]
-fn public_is_what_everybody_gets() {
+fn a_policy_is_public_if_it_allows_everyone_from_any_address() {
     let conditional = |condition: &str| {
         policy(&format!(
             r#"{{"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject",
@@ -227,7 +227,7 @@ fn public_is_what_everybody_gets() {
 }
 
 #[test]
-fn what_is_not_understood_is_refused_with_the_reason() {
+fn an_invalid_policy_is_refused_with_the_reason() {
     let good = allow("s3:GetObject", "bucket/*");
     let with = |from: &str, to: &str| {
         assert!(good.contains(from), "{from}");
@@ -335,7 +335,7 @@ fn a_users_policy_names_no_principals_and_any_bucket() {
 
 /// Statements of identities as people have them for MinIO, each with what it allows and what not.
 #[test]
-fn identities_are_allowed_administration_beside_s3() {
+fn identity_policies_can_allow_admin_and_kms_actions() {
     use Action::{CreateUser, GetObject, KeysCreateKey, ListBucket, ServerInfo};
     let table: &[(&str, &[Action], &[Action])] = &[
         (r#""Action": ["admin:*"]"#, &[CreateUser, ServerInfo], &[GetObject, KeysCreateKey]),
@@ -427,7 +427,7 @@ fn master_keys_are_named_by_resources() {
 
 /// What people write for MinIO and it takes, and what neither takes.
 #[test]
-fn identities_have_the_documents_that_people_have() {
+fn identity_policies_accept_common_real_world_documents() {
     let parse = |text: &str| Policy::parse(text.as_bytes(), PolicyOwner::User);
     let one = r#"{"Sid": "", "Effect": "Allow", "Action": ["s3:GetBucketLocation", "s3:HeadBucket"],
         "Resource": ["arn:aws:s3:::*"]}"#;
@@ -466,7 +466,7 @@ fn identities_have_the_documents_that_people_have() {
 
 /// Their policies were written when there was nothing to administer.
 #[test]
-fn declared_users_administer_what_is_named() {
+fn file_users_get_admin_actions_only_by_explicit_name() {
     let allows = |action: &str, home, asked| {
         let text = format!(
             r#"{{"Version": "2012-10-17", "Statement": {{"Effect": "Allow", {action}, "Resource": "*"}}}}"#

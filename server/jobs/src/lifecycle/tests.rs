@@ -119,7 +119,7 @@ impl Tested {
 }
 
 #[test]
-fn objects_and_uploads_go_on_their_day_and_under_their_prefixes() {
+fn objects_and_uploads_expire_when_due_and_only_under_the_rules_prefixes() {
     let rule = |prefix| Rule { upload_days: Some(1), ..under(prefix, Expiration::Days(1)) };
     run(1, ["c", "a/1", "a/"].map(rule).into(), async |tested| {
         let (keys, mut uploads) = (["a", "a/1", "a/2", "a/3", "b", "c"], Vec::new());
@@ -144,7 +144,7 @@ fn objects_and_uploads_go_on_their_day_and_under_their_prefixes() {
 }
 
 #[test]
-fn the_newest_and_the_held_stay_wherever_pages_end() {
+fn the_newest_versions_and_those_under_legal_hold_are_kept_at_any_page_size() {
     for page in 1..=4 {
         run(1, vec![keeping(2)], async move |tested| {
             let mut names = Vec::new();
@@ -167,7 +167,7 @@ fn the_newest_and_the_held_stay_wherever_pages_end() {
 }
 
 #[test]
-fn nothing_is_left_of_a_key_in_the_end() {
+fn expiration_eventually_removes_every_version_and_delete_marker() {
     let by_steps = Rule { expiration: Some(Expiration::Days(1)), ..keeping(0) };
     let by_marker = Rule { deleted_days: Some(1), ..under("", Expiration::Days(1)) };
     for rule in [by_steps, by_marker, under("", Expiration::AllVersionsDays(1))] {
@@ -185,7 +185,7 @@ fn nothing_is_left_of_a_key_in_the_end() {
 }
 
 #[test]
-fn what_has_changed_since_it_was_judged_stays() {
+fn a_version_is_kept_if_it_or_the_rules_change_after_evaluation() {
     for expiration in [Expiration::Days(1), Expiration::AllVersionsDays(1)] {
         for versioning in [Versioning::Unset, Versioning::Enabled, Versioning::Suspended] {
             for change in ["overwritten", "tagged", "withdrawn"] {
@@ -208,7 +208,7 @@ fn what_has_changed_since_it_was_judged_stays() {
 }
 
 #[test]
-fn a_version_that_was_brought_back_stays_even_if_it_is_superseded_again() {
+fn a_version_that_became_current_after_evaluation_is_kept_even_if_superseded_again() {
     for (is_superseded, versioning) in
         [(false, Versioning::Enabled), (true, Versioning::Enabled), (true, Versioning::Suspended)]
     {
@@ -229,7 +229,7 @@ fn a_version_that_was_brought_back_stays_even_if_it_is_superseded_again() {
 }
 
 #[test]
-fn a_version_stays_when_the_one_has_gone_that_was_to_be_kept() {
+fn a_noncurrent_version_is_kept_if_the_newer_one_is_deleted_after_evaluation() {
     run(1, vec![keeping(1)], async |tested| {
         tested.set(Versioning::Enabled).await;
         let names = [tested.put("key").await, tested.put("key").await, tested.put("key").await];
@@ -240,7 +240,7 @@ fn a_version_stays_when_the_one_has_gone_that_was_to_be_kept() {
 }
 
 #[test]
-fn no_rule_takes_all_versions_once_the_bucket_has_a_lock() {
+fn no_rule_expires_all_versions_once_the_bucket_has_object_lock() {
     run(1, vec![under("", Expiration::AllVersionsDays(1))], async |tested| {
         tested.set(Versioning::Enabled).await;
         tested.put("key").await;
@@ -287,7 +287,7 @@ fn tags_that_race_a_removal_are_refused_or_keep_their_version() {
 }
 
 #[test]
-fn a_long_pass_is_taken_up_where_it_was_left() {
+fn an_interrupted_long_pass_resumes_at_its_bookmark() {
     run(
         1,
         ["a", "b", "c"].map(|prefix| under(prefix, Expiration::Days(1))).into(),

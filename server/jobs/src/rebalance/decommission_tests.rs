@@ -331,7 +331,7 @@ impl Source for Late {
 }
 
 #[test]
-fn a_slow_body_follows_its_key() {
+fn a_slow_put_survives_the_decommission_of_its_keys_pool() {
     run(1, 2, LENGTH, async |operator, client| {
         let key = keys_on(&client, 0).next().unwrap();
         let (objects, mut late) =
@@ -349,7 +349,7 @@ fn a_slow_body_follows_its_key() {
 }
 
 #[test]
-fn it_is_refused_with_old_nodes_or_without_space() {
+fn a_decommission_is_refused_with_old_nodes_or_without_space() {
     run(1, 2, BlockCount(1 << 15), async |operator, client| {
         let refused = client.rebalancer().start_decommission(0..1).await;
         assert!(matches!(refused, Err(PoolError::Store(Error::NotUpgraded { .. }))));

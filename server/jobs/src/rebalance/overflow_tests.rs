@@ -68,7 +68,7 @@ fn new_upload() -> NewUpload {
 }
 
 #[test]
-fn a_full_pool_takes_every_kind_of_write_and_gets_the_data_when_it_has_room() {
+fn writes_to_a_full_pool_overflow_and_move_back_when_it_has_space() {
     run(1, 2, LENGTH, async |operator, client| {
         let filling = fill(&client).await;
         let keys: Vec<_> = keys_on(&client, 0).take(2).collect();
@@ -119,7 +119,7 @@ fn a_full_set_takes_a_limited_number_of_records_and_still_deletes() {
 
 #[test]
 #[ignore = "slow"]
-fn a_decommission_waits_for_the_data_that_its_pool_took() {
+fn a_decommission_waits_for_the_data_that_overflowed_to_its_pool() {
     run(2, 2, LENGTH, async |operator, client| {
         let filling = fill(&client).await;
         let keys: Vec<_> = keys_on(&client, 0).take(2).collect();

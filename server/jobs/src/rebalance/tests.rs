@@ -51,7 +51,7 @@ async fn kind_on(store: &Grown, set: SetIndex, key: &Key) -> Option<Kind> {
 }
 
 #[test]
-fn a_seal_without_payload_stays_until_all_new_drives_have_its_record() {
+fn a_forwarding_record_without_payload_stays_until_all_new_drives_have_the_key() {
     let world = TestStore::grown(1);
     let store = world.store.for_records();
     world.simulation.block_on(&world.runtime, async move {
@@ -69,7 +69,7 @@ fn a_seal_without_payload_stays_until_all_new_drives_have_its_record() {
 }
 
 #[test]
-fn a_later_move_does_not_bring_back_what_is_purged_and_still_sealed() {
+fn a_later_move_does_not_revive_a_purged_key_from_its_forwarding_record() {
     let world = TestStore::grown(2);
     let store = world.store.for_records();
     world.simulation.block_on(&world.runtime, async move {

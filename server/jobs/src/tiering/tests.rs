@@ -203,7 +203,7 @@ impl Tested {
 }
 
 #[test]
-fn a_version_of_any_form_leaves_the_drives_and_stays_what_it_is() {
+fn a_transition_frees_the_drives_and_preserves_every_kind_of_version() {
     let forms =
         [(1, 0), (20_000, 0), (2 << 16, 0), (400_000, 0), (70_000, 1), (400_000, 3), (400_000, 18)];
     for ((size, parts), key) in
@@ -318,7 +318,7 @@ fn a_transition_whose_version_has_changed_does_not_blame_the_tier() {
 }
 
 #[test]
-fn what_a_tier_alters_or_loses_is_an_error_and_nothing_is_removed_for_it() {
+fn an_altered_or_missing_tier_chunk_fails_the_read_and_no_chunk_is_deleted() {
     run(1, async |tested| {
         tested.put(&bytes(400_000), 0).await;
         tested.leave(&tested.head(None).await).await.unwrap();
@@ -339,7 +339,7 @@ fn what_a_tier_alters_or_loses_is_an_error_and_nothing_is_removed_for_it() {
 }
 
 #[test]
-fn no_parcel_goes_while_its_key_cannot_be_read() {
+fn no_tier_chunk_is_deleted_while_its_key_cannot_be_read() {
     run(1, async |tested| {
         tested.put(&bytes(100), 0).await;
         tested.leave(&tested.head(None).await).await.unwrap();
@@ -353,7 +353,7 @@ fn no_parcel_goes_while_its_key_cannot_be_read() {
 
 #[test]
 #[ignore = "slow"]
-fn whatever_races_with_a_transition_every_version_is_whole_and_no_parcel_is_left() {
+fn races_with_a_transition_leave_every_version_intact_and_leak_no_tier_chunk() {
     let mut outcomes = BTreeMap::new();
     for seed in 0..180 {
         let left = Rc::new(Cell::new(false));

@@ -129,7 +129,7 @@ fn shared_and_distant_disks_are_reported() {
 }
 
 #[test]
-fn hidden_hardware_is_skipped_and_not_passed() {
+fn checks_of_invisible_hardware_count_as_skipped_not_passed() {
     assert_eq!(problem("proc/interrupts =", "/mnt/d1").0, Severity::Skipped);
     assert_eq!(problem("sys/class/net/ens1/mtu =", "/mnt/d1").0, Severity::Skipped);
     let container = Machine::read(&Tree::new("").files, &[0].into());

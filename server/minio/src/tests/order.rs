@@ -27,7 +27,7 @@ fn the_later_write_is_newer() {
 }
 
 #[test]
-fn a_drive_that_was_healed_or_away_does_not_change_the_order() {
+fn a_drive_that_was_healed_or_offline_does_not_change_the_order() {
     for (older, newer) in [(1, 2), (2, 1)] {
         for is_healed in [false, true] {
             let mut fixture = Fixture::one_set(4);

@@ -65,7 +65,7 @@ fn a_copy_onto_itself_that_reached_one_drive_leaves_no_doubt() {
 }
 
 #[test]
-fn the_later_null_version_wins_if_it_counts() {
+fn the_later_null_version_wins_if_it_has_a_quorum() {
     for (drives, served) in [(1, "old"), (2, "new"), (3, "new")] {
         let mut fixture = Fixture::one_set(4);
         fixture.put(Put::new("old"));

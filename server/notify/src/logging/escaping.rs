@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_stays_within_its_line() {
+    fn control_characters_in_log_fields_are_escaped() {
         let name = "größe\u{1b}[2J\nERROR forged";
         let file: Arc<File> = Arc::new(tempfile::tempfile().expect("a file"));
         let log = tracing_subscriber::fmt().fmt_fields(EscapedFields).with_writer(file.clone());

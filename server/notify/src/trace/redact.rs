@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whatever_is_called_a_secret_is_hidden() {
+    fn secrets_in_headers_are_redacted() {
         let shown = |name: &str, value: &str| {
             let mut map = HeaderMap::new();
             map.insert(

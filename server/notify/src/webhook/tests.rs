@@ -64,7 +64,7 @@ fn send(webhooks: &Webhooks, documents: impl IntoIterator<Item = u32>) {
 }
 
 #[test]
-fn documents_wait_for_an_endpoint_and_no_more_than_have_room() {
+fn documents_for_an_offline_endpoint_are_queued_up_to_the_limit() {
     let simulation = Simulation::new(1);
     let (runtime, endpoint) = (simulation.group(), Rc::new(Endpoint::default()));
     let webhooks = core(&runtime, &endpoint, 0, 2);
@@ -119,7 +119,7 @@ fn long_documents_fill_a_queue_by_their_bytes() {
 }
 
 #[test]
-fn a_target_that_moves_or_goes_takes_its_documents_along() {
+fn queued_documents_follow_a_new_endpoint_and_are_dropped_after_max_retry() {
     let simulation = Simulation::new(1);
     let (runtime, endpoint) = (simulation.group(), Rc::new(Endpoint::default()));
     let webhooks = core(&runtime, &endpoint, 0, 1);
@@ -177,7 +177,7 @@ fn a_directory_keeps_documents_over_a_restart() {
 }
 
 #[test]
-fn a_node_that_stops_waits_for_what_would_be_lost() {
+fn shutdown_waits_only_for_documents_that_are_queued_in_memory() {
     let directory = tempfile::tempdir().expect("a directory");
     let directory = directory.path().to_str().expect("text");
     let in_files = target(&[("QUEUE_DIR", directory)]);
@@ -201,7 +201,7 @@ fn a_node_that_stops_waits_for_what_would_be_lost() {
 }
 
 #[test]
-fn what_cannot_be_reached_is_refused_when_it_is_set() {
+fn invalid_target_settings_are_refused() {
     let section = Section::parse("audit_webhook").expect("it is there");
     let decide = |pairs: &[(&str, &str)]| Target::decide(&section, &Environment::of(pairs));
     let endpoint = ("MINIO_AUDIT_WEBHOOK_ENDPOINT", "https://logs.example");

@@ -27,19 +27,19 @@ const MEMORY_BYTES: u64 = 16 << 20;
 type Outcomes = RefCell<BTreeMap<&'static str, u64>>;
 
 #[test]
-fn what_remains_on_one_drive_comes_back() {
-    check("what_remains_on_one_drive_comes_back", Shape { sets: 1, width: 1 }, 20);
+fn surviving_objects_are_rescued_from_one_drive() {
+    check("surviving_objects_are_rescued_from_one_drive", Shape { sets: 1, width: 1 }, 20);
 }
 
 #[test]
-fn what_remains_on_four_drives_comes_back() {
-    check("what_remains_on_four_drives_comes_back", Shape { sets: 1, width: 4 }, 10);
+fn surviving_objects_are_rescued_from_four_drives() {
+    check("surviving_objects_are_rescued_from_four_drives", Shape { sets: 1, width: 4 }, 10);
 }
 
 #[test]
 #[ignore = "slow"]
-fn what_remains_on_four_sets_comes_back() {
-    check("what_remains_on_four_sets_comes_back", Shape { sets: 4, width: 4 }, 2);
+fn surviving_objects_are_rescued_from_four_sets() {
+    check("surviving_objects_are_rescued_from_four_sets", Shape { sets: 4, width: 4 }, 2);
 }
 
 /// Each seed writes one history, and rescues several selections of its drives.

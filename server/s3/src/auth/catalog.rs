@@ -6,12 +6,12 @@
 
 use std::net::Ipv4Addr;
 
-use basalt_store::BucketSetting;
 use basalt_engine::node_clock::Clients;
 use basalt_engine::seam::{Clock, SpawnBlocking};
 use basalt_iam::identity::{Delegator, TableGrant, TemporaryCredentials, is_own_access_token};
 use basalt_iam::policy::{Action, Caller, FolderRequest, Policy, TableRequest, Verdict};
 use basalt_notify::trace::Signer;
+use basalt_store::BucketSetting;
 use basalt_wire::hex::hex_into;
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
@@ -267,7 +267,8 @@ impl Authorizer {
         folders: &[String],
         metadata_key: &str,
     ) -> Result<Option<Action>, S3Error> {
-        let Some(text) = self.store.buckets().cached_setting(bucket, BucketSetting::Policy).await? else {
+        let Some(text) = self.store.buckets().cached_setting(bucket, BucketSetting::Policy).await?
+        else {
             return Ok(None);
         };
         let policy = self.policies.read(bucket, text)?;

@@ -8,13 +8,13 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use basalt_store::BucketSetting;
 use basalt_iam::identity::{Rights, VendedAccess};
 use basalt_iam::policy::{
     AccessRequest, Action, Caller, ConditionValue, ConditionValues, Dialect, Key, Name, Policy,
     Resource, Rules, Verdict, decide_part,
 };
 use basalt_iam::providers::FederatedUser;
+use basalt_store::BucketSetting;
 use basalt_store::{Error, Tags};
 use bytes::Bytes;
 use http::HeaderMap;

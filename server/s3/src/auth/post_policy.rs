@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn types_may_be_a_list() {
+    fn a_content_type_condition_applies_to_each_type_of_a_list() {
         let conditions = r#"[["starts-with", "$Content-Type", "text/"]]"#;
         let typed = |value| check(conditions, &[("content-type", value)]);
         assert_eq!(typed("text/plain, text/html"), Ok(()));
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn a_policy_ends() {
+    fn a_post_policy_expires() {
         let policy = policy("[]").expect("valid");
         assert_eq!(policy.check(&[], NOW_MS + 999), Ok(()));
         let failure = policy.check(&[], NOW_MS + 1000).expect_err("expired");

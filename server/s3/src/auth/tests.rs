@@ -56,7 +56,7 @@ fn a_request_without_a_signature_is_denied() {
 
 /// A known class: a signature that is not where it is looked for was taken for none.
 #[test]
-fn parts_of_a_signature_are_never_taken_for_none() {
+fn a_partial_signature_is_never_treated_as_anonymous() {
     for part in [
         "X-Amz-Signature=x",
         "x-amz-signature=x",
@@ -78,7 +78,7 @@ fn parts_of_a_signature_are_never_taken_for_none() {
 
 /// A known class: what was derived for one user verified another one's requests.
 #[test]
-fn a_signature_is_that_of_the_user_it_names() {
+fn a_signature_must_use_the_secret_of_the_user_it_names() {
     let authenticator = Authenticator::new(Credentials::new(ACCESS, SECRET), users(), None, true);
     let ask = |request: &TestRequest| {
         let (target, headers) = (request.target().expect("parses"), request.header_map());
@@ -130,7 +130,7 @@ fn a_fabricated_signature_does_not_pass_whatever_the_payload_form() {
 }
 
 #[test]
-fn whatever_is_changed_after_signing_is_noticed() {
+fn a_request_that_is_changed_after_signing_is_rejected() {
     let signed = get().with("x-amz-meta-a", "1").sign();
     let mismatch = Some(Code::SignatureDoesNotMatch);
     let other = TestRequest { method: "DELETE", ..signed.clone() };
@@ -230,7 +230,7 @@ fn clocks_may_differ_by_fifteen_minutes() {
 }
 
 #[test]
-fn presigned_urls_have_their_time() {
+fn presigned_urls_work_only_within_their_validity_period() {
     let request = get().presign("600");
     let at = |now_ms| request.authenticate(None, now_ms).err().map(|failure| failure.code);
     assert_eq!(at(NOW_MS), None);
@@ -300,7 +300,7 @@ fn the_scope_is_checked() {
 
 /// Some clients sign for no region, and some for the name of the host.
 #[test]
-fn without_a_region_of_its_own_a_server_takes_any() {
+fn a_server_without_a_configured_region_accepts_any_region() {
     for region in ["", "us-east-1", "s3.storage.example", "a_b", &"e".repeat(253)] {
         let mut request = get();
         request.scope.region = region.to_owned();
@@ -316,7 +316,7 @@ fn without_a_region_of_its_own_a_server_takes_any() {
 }
 
 #[test]
-fn the_header_date_may_stand_for_that_of_amazon() {
+fn the_date_header_may_replace_x_amz_date() {
     let dated = |date: &str| get().without("x-amz-date").with("date", date).sign();
     for date in ["Fri, 24 May 2013 00:00:00 GMT", "Fri May 24 00:00:00 2013", TIMESTAMP] {
         assert_eq!(code(&dated(date)), None, "{date}");
@@ -335,7 +335,7 @@ fn the_header_date_may_stand_for_that_of_amazon() {
 
 /// A server in front may answer a signed Expect itself, and take it away.
 #[test]
-fn an_expectation_may_be_gone() {
+fn a_signed_expect_100_continue_header_may_be_missing() {
     let request = get().with("expect", "100-continue").with("range", "bytes=0-1").sign();
     assert_eq!(code(&request), None);
     assert_eq!(code(&request.clone().without("expect")), None);
@@ -356,7 +356,7 @@ fn the_region_is_checked_where_one_is_configured() {
 }
 
 #[test]
-fn session_tokens_belong_to_nobody_here() {
+fn a_session_token_with_permanent_credentials_is_invalid() {
     let request = get().with("x-amz-security-token", "t").sign();
     assert_eq!(code(&request), Some(Code::InvalidToken));
     let mut request = get();
@@ -397,7 +397,7 @@ fn the_payload_form_is_known_or_refused() {
 }
 
 #[test]
-fn a_key_is_kept_only_after_it_verified() {
+fn a_signing_key_is_cached_only_after_it_has_verified_a_request() {
     let authenticator = Authenticator::new(Credentials::new(ACCESS, SECRET), users(), None, true);
     let ask = |request: &TestRequest| {
         let (target, headers) = (request.target().expect("parses"), request.header_map());

@@ -375,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_leads_back_to_where_it_was_given_out() {
+    fn continuation_tokens_round_trip() {
         for from in [
             ListFrom::Key(Bytes::from_static(b"a\xff/")),
             ListFrom::Prefix(Bytes::from_static(b"p/")),
@@ -388,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn a_marker_that_is_a_common_prefix_passes_over_what_is_under_it() {
+    fn a_marker_that_is_a_common_prefix_skips_the_keys_under_it() {
         let cases = [
             ("/bucket?delimiter=/&marker=a/", true),
             ("/bucket?delimiter=/&prefix=a/&marker=a/b/", true),

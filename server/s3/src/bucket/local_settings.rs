@@ -4,8 +4,8 @@ use basalt_store::rules::replication::Rules;
 use basalt_store::{BucketSetting, Versioning, VersioningExclusions};
 use futures_util::future::LocalBoxFuture;
 
-use super::replication::config::name_of;
 use super::BucketApi;
+use super::replication::config::name_of;
 use crate::error::S3Error;
 
 impl BucketApi {

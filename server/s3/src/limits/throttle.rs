@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cores_have_the_share_of_their_node_together() {
+    fn all_cores_of_a_node_share_its_request_limit() {
         for (requests_max, share) in [(13, 3), (1, 1)] {
             let cores = vec![Throttle::new(4); 2];
             let ticket = |core: &Throttle| core.ticket(NonZero::new(requests_max)?, false).ok();

@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_part_that_is_named_twice_the_later_counts() {
+    fn the_later_entry_wins_if_a_part_is_listed_twice() {
         let part =
             |etag: &str| format!("<Part><PartNumber>1</PartNumber><ETag>{etag}</ETag></Part>");
         let open = "<CompleteMultipartUpload>";
@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn the_checksum_of_the_whole_may_be_composite() {
+    fn the_object_checksum_may_be_composite() {
         let of = |value: &str| {
             let mut headers = HeaderMap::new();
             headers.insert("x-amz-checksum-crc32", value.parse().expect("a value"));

@@ -416,7 +416,7 @@ mod tests {
     const BEFORE: &str = "Thu, 23 May 2013 00:00:00 GMT";
 
     #[test]
-    fn only_what_belongs_to_an_object_becomes_metadata() {
+    fn only_content_and_user_headers_become_metadata() {
         let got = metadata(&headers(&[
             ("content-type", "text/plain"),
             ("content-encoding", "aws-chunked, gzip"),
@@ -445,7 +445,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_select_what_http_says() {
+    fn ranges_are_evaluated_as_http_specifies() {
         use Selection::{Part, Unsatisfiable, Whole};
         let part = |start, end| Part(Span { start, end });
         let expected = [
@@ -486,7 +486,7 @@ mod tests {
     }
 
     #[test]
-    fn conditions_are_weighed_as_http_says() {
+    fn read_preconditions_are_evaluated_as_http_specifies() {
         use PreconditionResult::{Failed, Holds, NotModified};
         let expected: [(&[(&'static str, &str)], PreconditionResult); 11] = [
             (&[], Holds),
@@ -509,7 +509,7 @@ mod tests {
     }
 
     #[test]
-    fn writes_know_five_conditions() {
+    fn writes_support_only_if_match_or_if_none_match() {
         let of = |pairs: &[(&'static str, &str)]| write_condition(&headers(pairs));
         assert_eq!(of(&[]), Ok(Condition::None));
         assert_eq!(of(&[("if-none-match", "*")]), Ok(Condition::Absent));
@@ -536,7 +536,7 @@ mod tests {
     }
 
     #[test]
-    fn storage_classes_are_two() {
+    fn only_standard_and_reduced_redundancy_are_accepted() {
         let of = |class| storage_class(&headers(&[("x-amz-storage-class", class)]));
         assert_eq!(of("REDUCED_REDUNDANCY"), Ok(StorageClass::ReducedRedundancy));
         assert_eq!(of("STANDARD"), Ok(StorageClass::Standard));
@@ -544,7 +544,7 @@ mod tests {
     }
 
     #[test]
-    fn no_way_leads_to_more_metadata_than_a_record_holds() {
+    fn neither_a_put_nor_a_copy_can_exceed_the_total_metadata_limit() {
         let header = |name: &str, length| {
             (name.parse().expect("a name"), "/".repeat(length).parse().expect("a value"))
         };

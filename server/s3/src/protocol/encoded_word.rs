@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_comes_back_whatever_it_holds() {
+    fn any_text_round_trips() {
         let long = "Grüße aus Zürich, ".repeat(20);
         for text in ["", "plain", "Zoë Müller", "ÄMÄZÕÑ S3", "日本語", "a\r\nb", &long] {
             let sent = encode(text);
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn what_surrounds_a_name_stays_readable() {
+    fn text_around_an_encoded_word_is_unchanged() {
         let value = "attachment; filename=\"ä.pdf\"";
         assert_eq!(encode_controls(value), value);
         assert_eq!(decode("attachment; filename=\"=?UTF-8?B?w6Q=?=.pdf\""), value);
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn words_of_other_writers_are_read() {
+    fn encoded_words_from_other_encoders_are_decoded() {
         for (value, text) in [
             ("=?utf-8?q?Zo=C3=AB_M=C3=BCller?=", "Zoë Müller"),
             ("=?UTF-8?B?w6Q?=", "ä"),

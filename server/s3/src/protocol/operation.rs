@@ -506,7 +506,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_there_is_never_taken_for_something_else() {
+    fn an_unsupported_request_is_never_mapped_to_another_operation() {
         for (method, raw) in [
             ("DELETE", "/b?analytics"),
             ("PUT", "/b?website"),
@@ -554,7 +554,7 @@ mod tests {
     }
 
     #[test]
-    fn a_zip_is_not_looked_into() {
+    fn x_minio_extract_is_refused_for_paths_inside_a_zip() {
         let mut headers = HeaderMap::new();
         headers.insert("x-minio-extract", "true".parse().expect("a value"));
         for (path, query, is_taken) in [
@@ -569,7 +569,7 @@ mod tests {
     }
 
     #[test]
-    fn headers_that_ask_for_more_are_refused() {
+    fn unknown_encryption_headers_are_refused() {
         for name in [
             "x-amz-server-side-encryption-of-later-days",
             "x-amz-copy-source-server-side-encryption",

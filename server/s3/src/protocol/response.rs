@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn a_short_body_is_never_passed_for_complete() {
+    fn an_incomplete_body_aborts_the_connection() {
         let start: &[u8] = b"hel";
         assert_eq!(send([Ok(start)], 5), Ok((b"hel".to_vec(), true)));
         assert_eq!(send([Ok(start), Err(UNREADABLE)], 5), Ok((b"hel".to_vec(), true)));
@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_end_ends_when_the_server_stops() {
+    fn an_endless_response_ends_when_the_server_stops() {
         let runtime = TestRuntime::default();
         let watch =
             Rc::new(ConnectionWatchdog::new(runtime.handle(), ConnectionTimeouts::default()));
@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_at_all_is_an_error_with_a_status() {
+    fn a_read_failure_before_the_first_byte_gives_an_error_response() {
         assert_eq!(send([Err(UNREADABLE)], 5), Err(UNREADABLE));
     }
 }

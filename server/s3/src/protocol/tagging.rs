@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_header_holds_pairs() {
+    fn the_tagging_header_is_parsed_into_key_value_pairs() {
         assert_eq!(of("foo=bar&bar"), Ok(pairs(&[("bar", ""), ("foo", "bar")])));
         assert_eq!(of("a%3Db=c+d%20%C3%A9"), Ok(pairs(&[("a=b", "c d é")])));
         assert_eq!(of(""), Ok(Tags::new()));
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_are_kept() {
+    fn tag_count_and_length_limits_are_enforced() {
         let many = |count: usize| -> Tags {
             (0..count).map(|number| (format!("{number:02}"), String::new())).collect()
         };

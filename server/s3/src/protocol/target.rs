@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_decode_is_refused() {
+    fn malformed_targets_and_repeated_parameters_are_refused() {
         for raw in ["/b/%", "/b/%4", "/b/%zz", "/b/%ff", "/b/a%00b", "/b?x=%00", "b", "*", "//k"] {
             assert!(parse(raw).is_err(), "{raw}");
         }

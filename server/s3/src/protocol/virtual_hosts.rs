@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn domains_are_names() {
+    fn domains_must_be_valid_host_names() {
         assert_eq!(Domains::parse(""), Some(Domains::default()));
         for wrong in ["a b", "a..b", "http://a", "a/b", "*.a"] {
             assert_eq!(Domains::parse(wrong), None, "{wrong}");

@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_taken_just_before_a_crash_does_not_outlive_its_removal() {
+    fn an_identity_imported_just_before_a_crash_does_not_survive_its_removal() {
         let theirs = after(&blank(), 2, &[(SECRET, "theirs")], 1);
         let expected = theirs.state.as_ref().map(|state| state.life);
         let ours = Entry { expected, ..after(&blank(), 1, &[(SECRET, "ours")], 1) };

@@ -103,7 +103,7 @@ fn errors_name_their_line_and_show_no_password() {
 }
 
 #[test]
-fn the_file_of_the_variable_replaces_only_drives_without_a_deployment() {
+fn the_minio_config_file_overrides_only_drives_without_a_deployment() {
     let place = tempfile::tempdir().unwrap();
     let path = |name| place.path().join(name).display().to_string();
     let (data, file) = (path("data"), path("pools.yaml"));

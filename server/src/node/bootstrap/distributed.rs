@@ -465,7 +465,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_answer_is_as_long_as_it_says() {
+    fn the_not_initialized_response_has_the_right_content_length() {
         let text = std::str::from_utf8(NOT_INITIALIZED_RESPONSE).expect("text");
         let (head, body) = text.split_once("\r\n\r\n").expect("a head");
         assert!(head.ends_with(&format!("Content-Length: {}", body.len())), "{}", body.len());

@@ -27,7 +27,7 @@ fn flaw(has_record: bool, change: impl FnOnce(&mut Inventory)) -> String {
 }
 
 #[test]
-fn a_backup_is_whole_without_the_drives_that_it_left_out() {
+fn a_backup_is_complete_without_the_drives_that_it_left_out() {
     for has_record in [true, false] {
         let whole = backup(has_record, &[1, 3]).find_flaw().ok().unwrap();
         assert_eq!((whole.bytes(), whole.notes().len()), (vec![0, 60, 0, 60], 3));
@@ -36,7 +36,7 @@ fn a_backup_is_whole_without_the_drives_that_it_left_out() {
 }
 
 #[test]
-fn without_a_record_half_of_a_large_set_may_be_absent_and_leaves_a_doubt() {
+fn without_a_record_a_backup_with_half_of_a_large_set_is_accepted_as_doubtful() {
     let with_drives = |count: usize| {
         let mut inventory = backup(false, &[2, 3, 4]);
         let (marker, files) = (inventory.drive(1).marker.clone(), inventory.drive(1).files.clone());

@@ -31,7 +31,7 @@ mod tests {
     use crate::{DAY_MS, Period};
 
     #[test]
-    fn the_default_takes_the_place_of_a_retention_that_is_over() {
+    fn the_default_retention_replaces_an_expired_one() {
         let mode = RetentionMode::Compliance;
         let until = |until_ms| ObjectLockState {
             retention: Some(Retention { mode, until_ms }),

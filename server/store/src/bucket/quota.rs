@@ -240,7 +240,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_ended_since_a_question_counts_however_many_meet() {
+    fn writes_since_a_usage_query_are_counted_even_if_queries_overlap() {
         let mut used = QuotaUsage { ended: 100, ..QuotaUsage::default() };
         // Two ask now, and 50 more bytes are written before they are answered.
         used.ended += 50;

@@ -47,7 +47,11 @@ impl Buckets {
     }
 
     /// A setting that object requests consult, with every change that was acknowledged before this call.
-    pub async fn cached_setting(&self, bucket: &str, setting: BucketSetting) -> Result<Option<Bytes>> {
+    pub async fn cached_setting(
+        &self,
+        bucket: &str,
+        setting: BucketSetting,
+    ) -> Result<Option<Bytes>> {
         assert!(setting.is_cached(), "a change of {setting:?} does not wait for caches");
         let (name, cache) = (setting.name(), &self.state.settings.of(bucket)[setting as usize]);
         let fetcher = || {

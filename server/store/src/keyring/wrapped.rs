@@ -203,7 +203,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn long_wraps_give_way_so_that_the_value_stays_in_its_record() {
+    fn earlier_wrapped_keys_are_dropped_so_that_the_value_fits_in_its_record() {
         let wrap = |version| Wrap {
             version: Some(version),
             data_key: "d".repeat(700),

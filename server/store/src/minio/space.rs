@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn segments_follow_the_later_size_as_far_as_the_present_one_allows() {
+    fn segment_length_follows_the_final_drive_size_as_far_as_the_current_one_allows() {
         let mib = |now, later| segment_length(now * MIB, later * MIB).bytes() / MIB;
         assert_eq!(
             [mib(400, 400), mib(400, 4000), mib(50, 4000), mib(2000, 20_000)],

@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bound_leads_back_to_its_position() {
+    fn a_listing_position_round_trips_through_its_range_bound() {
         for after in [After::Key("a/".into()), After::Prefix("a/".into())] {
             assert_eq!(position_of(&bound_of(&after)), Some(after));
         }

@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn the_guess_follows_the_downloads_of_its_bucket() {
+    fn the_guessed_shard_size_follows_the_downloads_of_its_bucket() {
         let history = ShardGuesses::default();
         assert_eq!(guesses(&history, &[WHOLE; 100]), 99);
         assert_eq!((history.guess(BUCKET), history.guess(Incarnation(2))), (Some(20_000), None));
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn frequent_ranges_end_the_guessing() {
+    fn frequent_range_reads_stop_early_shard_requests() {
         let downloads = [WHOLE, WHOLE, ShardUse::Wasted].repeat(100);
         assert_eq!(guesses(&ShardGuesses::default(), &downloads), 2);
     }

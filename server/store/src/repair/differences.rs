@@ -233,7 +233,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_is_at_rest_where_all_others_say_the_same() {
+    fn a_key_counts_as_settled_only_if_all_other_drives_report_the_same_settled_slot() {
         let (slot, learner) = (Slot::first(1), DriveIndex(2));
         let rest = |reported: [Option<(Slot, bool)>; 4]| {
             let reported =

@@ -242,7 +242,8 @@ fn a_change_holds_on_a_set_that_missed_it() {
         run(&TestStore::with_sets(1, 3).upgraded(), async move |store, other| {
             store.buckets().create("bucket").await.unwrap();
             let state = async || {
-                let policy = other.buckets().cached_setting("bucket", BucketSetting::Policy).await.unwrap();
+                let policy =
+                    other.buckets().cached_setting("bucket", BucketSetting::Policy).await.unwrap();
                 (
                     policy,
                     other.registers().bucket_on(SetIndex(2), "bucket").await.unwrap().versioning,

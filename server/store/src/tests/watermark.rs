@@ -26,7 +26,7 @@ fn may_delete(values: [Option<u32>; 4]) -> bool {
 }
 
 #[test]
-fn nothing_is_deleted_on_the_word_of_drives_that_may_be_out_of_date() {
+fn nothing_is_deleted_based_on_drives_that_may_be_out_of_date() {
     assert!(may_delete([Some(5); 4]));
     assert!(may_delete([Some(5), Some(4), Some(5), None]), "a copy may lag");
     assert!(!may_delete([Some(3), Some(3), Some(5), Some(3)]), "one drive knows better");

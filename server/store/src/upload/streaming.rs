@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_too_long_leaves_nothing() {
+    fn an_oversized_body_leaves_no_object_and_no_upload() {
         let world = TestStore::with_parts(1, 1_700_000_000_000, 1);
         let store = world.store.clone();
         world.simulation.block_on(&world.runtime, async move {

@@ -41,7 +41,7 @@ fn counts(cost: &Cost) -> (u32, usize, u64) {
 }
 
 #[test]
-fn a_first_get_of_a_sample_takes_one_round_trip_and_a_head_pays_nothing() {
+fn a_first_get_of_a_sample_takes_one_round_trip_and_a_head_requests_no_shards() {
     on_new_set(async |mut set, store| {
         let samples = put_samples(&set, &store, 12).await;
         set.restart(u64::MAX).await;
@@ -88,7 +88,7 @@ fn a_wrong_guess_about_the_size_costs_no_round_trip_and_no_drive_read() {
 }
 
 #[test]
-fn a_range_uses_the_shards_that_came_and_ends_the_guessing() {
+fn a_range_read_uses_the_early_shards_and_stops_further_early_requests() {
     on_new_set(async |set, store| {
         let samples = put_samples(&set, &store, 2).await;
         let store = expecting(&set, &samples).await;

@@ -44,7 +44,7 @@ fn hits(store: &Store) -> u64 {
 }
 
 #[test]
-fn a_sample_takes_one_drive_read_from_the_third_epoch_on() {
+fn a_sample_takes_one_drive_read_from_the_third_pass_over_the_data_on() {
     on_new_set(async |mut set, store| {
         let samples = put_samples(&set, &store, 40).await;
         set.has_read_copies = true;

@@ -47,7 +47,7 @@ fn echo(mut stream: impl io::Read + io::Write) {
 }
 
 #[test]
-fn a_plain_line_carries_both_ways() {
+fn a_plain_connection_sends_and_receives() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("bound");
     let server = thread::spawn(move || echo(listener.accept().expect("a connection").0));
@@ -57,7 +57,7 @@ fn a_plain_line_carries_both_ways() {
 
 /// A certificate that nobody vouches for is good only where an operator says so.
 #[test]
-fn strangers_are_trusted_on_demand_alone() {
+fn an_untrusted_certificate_is_accepted_only_if_verification_is_skipped() {
     let stranger = Stranger::new();
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("bound");

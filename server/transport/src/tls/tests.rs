@@ -387,7 +387,7 @@ fn a_failed_handshake_sends_its_alert_and_garbage_fails_at_once() {
 }
 
 #[test]
-fn the_refusal_is_as_long_as_it_says() {
+fn the_response_to_plain_http_has_the_right_content_length() {
     let text = std::str::from_utf8(NOT_SECURE).expect("text");
     let (head, body) = text.split_once("\r\n\r\n").expect("a head");
     assert!(head.ends_with(&format!("Content-Length: {}", body.len())), "{}", body.len());

@@ -229,7 +229,7 @@ mod tests {
 
     /// Hashes of what another implementation of the format makes of the same salt and nonce.
     #[test]
-    fn bodies_are_those_that_clients_make() {
+    fn encrypted_bodies_match_those_of_clients() {
         use Suite::{Argon2Aes, Argon2ChaCha, Pbkdf2Aes};
         for (suite, length, expected) in [
             (Argon2Aes, 0, "94010a25cbad8d1857eea81055a89b710e9e1883878bcaca72797b47c14520cf"),
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn no_two_bodies_are_sealed_alike() {
+    fn each_body_is_encrypted_with_a_new_salt() {
         let (one, other) =
             (encrypt_admin_body(SECRET, b"hello"), encrypt_admin_body(SECRET, b"hello"));
         assert_ne!(one[..SALT_BYTES], other[..SALT_BYTES]);
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_touched_cut_or_reordered_is_refused() {
+    fn a_modified_truncated_or_reordered_body_is_refused() {
         let whole = sealed(Suite::Pbkdf2Aes, 40_000);
         assert!(decrypt_admin_body(SECRET, whole.clone()).is_ok());
         let refused = |body: Vec<u8>, what: &str| {

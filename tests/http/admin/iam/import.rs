@@ -52,7 +52,7 @@ fn keys_of_a_user_with_the_name_of_the_new_root_do_not_become_roots() {
 }
 
 #[test]
-fn tags_go_with_an_upload_unless_they_are_denied() {
+fn an_iam_policy_that_allows_uploads_allows_their_tags_unless_it_denies_them() {
     let world = world();
     let said = |effect, action| json!({"Effect": effect, "Action": action, "Resource": "arn:aws:s3:::bucket/*"});
     let (puts, gets) = (said("Allow", "s3:PutObject"), said("Allow", "s3:GetObject"));
@@ -83,7 +83,7 @@ fn tags_go_with_an_upload_unless_they_are_denied() {
 }
 
 #[test]
-fn a_principal_is_passed_over_where_it_names_nobody_in_particular() {
+fn an_iam_policy_drops_a_wildcard_principal_and_refuses_a_named_one() {
     let world = world();
     let put = |principal: Value| {
         let statement =
@@ -112,7 +112,7 @@ fn import(world: &World, documents: &[(&str, Value)]) -> Value {
 
 /// A known class: a denial is lost on the way, and what it held back is not.
 #[test]
-fn nobody_may_do_more_for_what_was_not_taken() {
+fn a_partly_failed_import_grants_no_extra_permissions() {
     let unclear = |effect| {
         let statement = json!({"Effect": effect, "Action": "s3:Unheard", "Resource": "*"});
         json!({"Version": "2012-10-17", "Statement": [statement]})
@@ -171,7 +171,7 @@ fn denied_where(condition: &Value) -> World {
 }
 
 #[test]
-fn a_policy_tells_a_user_from_its_access_keys() {
+fn principal_type_distinguishes_a_user_from_its_service_accounts() {
     let world = denied_where(&json!({"StringEquals": {"aws:principaltype": "AssumedRole"}}));
     is(read(&world, ANN), FOUND);
     is(read(&world, BEN), DENIED);
@@ -198,7 +198,7 @@ fn the_source_of_a_copy_is_the_same_with_a_slash_before_it() {
 }
 
 #[test]
-fn a_group_that_is_switched_off_shuts_its_members_out() {
+fn members_of_a_disabled_group_are_denied_access() {
     let world = denied_where(&json!({"Bool": {"aws:SecureTransport": true}}));
     let members = json!({"group": "team", "members": ["ann"]});
     put_plain(&world, ROOT, "update-group-members", &members).is_done();
@@ -210,7 +210,7 @@ fn a_group_that_is_switched_off_shuts_its_members_out() {
 }
 
 #[test]
-fn who_may_see_no_bucket_is_refused_their_list() {
+fn list_buckets_is_denied_to_a_user_who_may_see_no_bucket() {
     let world = filled();
     add_user(&world, ROOT, ANN).is_done();
     let list = |signer| world.ask_as(signer, "GET", "/", &[], b"").status;

@@ -28,7 +28,7 @@ fn end(world: &World, (pipe, last): (Pipe, u8)) -> u16 {
 }
 
 #[test]
-fn a_body_that_is_held_back_keeps_no_right() {
+fn a_request_with_a_delayed_body_does_not_keep_a_revoked_permission() {
     let world = filled();
     add_user(&world, ROOT, ANN).is_done();
     attach(&world, ROOT, ("user", "ann"), "consoleAdmin").is_done();
@@ -40,7 +40,7 @@ fn a_body_that_is_held_back_keeps_no_right() {
 }
 
 #[test]
-fn nor_does_it_get_credentials_by_a_secret_that_is_gone() {
+fn a_delayed_assume_role_fails_after_the_secret_has_changed() {
     let world = filled();
     add_user(&world, ROOT, ANN).is_done();
     let body = b"Action=AssumeRole&Version=2011-06-15";
@@ -54,7 +54,7 @@ fn nor_does_it_get_credentials_by_a_secret_that_is_gone() {
 
 /// For a moment cores let in whom the drives do not know any more.
 #[test]
-fn nobody_comes_back_by_changing_its_own_secret() {
+fn a_user_cannot_undo_a_revocation_by_changing_its_own_secret() {
     const AGAIN: Signer = ("ann", "her-own-choice");
     let reset = json!({"secretKey": "chosen-by-root", "status": "enabled"}).to_string();
     for (call, body) in [

@@ -57,7 +57,7 @@ fn a_stale_drive_is_no_problem_but_a_reason_to_heal() {
 }
 
 #[test]
-fn names_what_cannot_be_carried_over() {
+fn reports_objects_and_uploads_that_cannot_be_imported() {
     let (layout, put) = (layout(&[(2, 4), (1, 4)]), || Put::new("content"));
     let mut generator = Generator::new(1, layout.clone(), keys());
     generator.bucket("data");

@@ -41,7 +41,7 @@ fn fill(world: &World, bucket_policy: &Value) {
 }
 
 #[test]
-fn users_and_strangers_get_the_decisions_that_minio_gave() {
+fn users_and_anonymous_clients_get_the_same_decisions_as_from_minio() {
     for case in serde_json::from_str::<Vec<Value>>(DECISIONS).unwrap() {
         let (world, mut minio) = (World::new(1), Minio::new());
         minio.iam("policies/own/policy.json", &document(&case["user"], false));
@@ -138,7 +138,7 @@ fn refusal(minio: &Minio, variables: &[(&str, &str)]) -> String {
 }
 
 #[test]
-fn a_policy_about_addresses_is_named_unless_proxies_are_trusted() {
+fn a_source_ip_policy_is_reported_unless_proxies_are_trusted() {
     let internal = json!({ "IpAddress": { "aws:SourceIp": "10.0.0.0/8" } });
     let rows = json!([["Allow", "s3:GetObject", "intranet/*", internal]]);
     let mut minio = Minio::new();
@@ -155,7 +155,7 @@ fn a_policy_about_addresses_is_named_unless_proxies_are_trusted() {
 }
 
 #[test]
-fn what_cannot_be_carried_over_is_named() {
+fn policies_that_would_behave_differently_are_reported() {
     let tagged = json!({ "StringEquals": { "s3:ExistingObjectTag/class": "a" } });
     let secure = json!({ "Bool": { "aws:SecureTransport": "True" } });
     for (row, kind) in [

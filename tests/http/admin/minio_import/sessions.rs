@@ -24,7 +24,7 @@ fn writable(world: &World, access_key: &'static str, token: &str) -> String {
 }
 
 #[test]
-fn they_need_their_token_and_end_with_their_time_or_user() {
+fn imported_sessions_need_their_token_and_end_on_expiry_or_with_their_user() {
     let (world, mut minio) = (World::new(1), Minio::new());
     minio.settings(&[
         "identity_ldap server_addr=ldap.test user_dn_search_base_dn=dc=corp user_dn_search_filter=(uid=%s)",

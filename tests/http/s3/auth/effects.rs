@@ -242,7 +242,7 @@ fn a_part_cannot_claim_an_encryption_that_its_upload_lacks() {
 }
 
 #[test]
-fn an_empty_tarball_is_no_success_without_rights() {
+fn an_empty_tarball_is_denied_without_write_permission() {
     let world = world();
     set(&world, "bucket", &[allow("s3:GetObject")]);
     denied(&world.ask_unsigned("PUT", "/bucket/all.tar", &[UNPACK], &tar(&[])));

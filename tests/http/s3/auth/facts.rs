@@ -33,7 +33,7 @@ fn the_source_address_is_that_of_the_connection() {
 
 /// A known class: what a request calls itself in a header or parameter overlaid what the server knows.
 #[test]
-fn no_header_or_parameter_passes_itself_off_as_a_key() {
+fn no_header_or_parameter_can_spoof_a_condition_key() {
     let world = world();
     put(&world, "/bucket/key");
     for condition in [
@@ -202,7 +202,7 @@ fn signature_versions_are_distinguished() {
 
 /// A known class: tags that a copy does not take were counted as those that it sets.
 #[test]
-fn a_copy_is_judged_by_the_tags_that_it_takes() {
+fn a_copy_is_authorized_by_the_tags_that_it_actually_sets() {
     let world = world();
     put(&world, "/bucket/key");
     let tagged = r#"{"StringEquals": {"s3:RequestObjectTag/a": "b"}}"#;
@@ -246,7 +246,7 @@ fn a_put_with_tags_needs_the_right_to_tag() {
 }
 
 #[test]
-fn tags_of_the_object_decide() {
+fn conditions_see_the_existing_tags_of_the_object() {
     let world = world();
     for (key, tags) in [("open", "a=b"), ("closed", "a=c"), ("bare", "")] {
         let headers = [("x-amz-tagging", tags)];

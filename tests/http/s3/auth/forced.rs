@@ -14,7 +14,7 @@ fn fill(world: &World, keys: &[&str]) {
 }
 
 #[test]
-fn a_bucket_goes_with_all_that_it_has_where_that_is_asked_for() {
+fn a_force_delete_removes_a_bucket_with_all_its_versions() {
     let world = world();
     fill(&world, &["a", "b/c"]);
     let enabled = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
@@ -35,7 +35,7 @@ fn a_bucket_goes_with_all_that_it_has_where_that_is_asked_for() {
 }
 
 #[test]
-fn a_folder_goes_with_all_below_it_and_nothing_beside() {
+fn a_force_delete_removes_a_folder_with_its_contents_and_no_other_keys() {
     for name in ["a", "a/"] {
         let world = world();
         fill(&world, &["a", "a!", "a/b", "a/c/d", "a0", "b/a/c"]);

@@ -7,7 +7,7 @@ use super::{ALL, TAGS, allow, denied, deny, put, set, statement};
 
 /// A known class: the name that was checked was not the one that was used.
 #[test]
-fn a_key_is_the_same_however_it_is_sent() {
+fn a_denial_applies_to_a_key_however_it_is_encoded_or_addressed() {
     let world = world();
     put(&world, "/bucket/secret/a");
     let statements = [allow("s3:*"), deny("s3:*", "bucket/secret/*")];
@@ -41,7 +41,7 @@ fn a_key_is_the_same_however_it_is_sent() {
 
 /// A known class: two hosts in one request, of which a proxy believes the first and a server the last.
 #[test]
-fn a_request_has_one_host() {
+fn a_request_with_two_host_headers_is_refused() {
     let world = world();
     let request = TestRequest::new("GET", "/bucket/key", "")
         .without("x-amz-date")
@@ -69,7 +69,7 @@ fn post(world: &World, target: &str, body: &[u8]) -> Response {
 /// Known classes: a form without a policy was let in as if it had one that allows everything; one
 /// whose signature has no policy beside it as if it had none.
 #[test]
-fn a_form_without_a_policy_is_anybodys() {
+fn a_post_upload_without_a_policy_is_anonymous() {
     let world = world();
     let plain = multipart(&[("key", "a")], "f");
     denied(&post(&world, "/bucket", &plain));

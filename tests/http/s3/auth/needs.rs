@@ -174,7 +174,7 @@ fn every_operation_needs_its_own_actions_and_no_other() {
 }
 
 #[test]
-fn whoever_has_no_rights_gets_the_same_answer_for_a_bucket_that_does_not_exist() {
+fn an_unauthorized_caller_gets_the_same_response_whether_or_not_the_bucket_exists() {
     const DELETION: &[u8] = b"<Delete><Object><Key>key</Key></Object></Delete>";
     const RETENTION: &[u8] = b"<Retention></Retention>";
     const HOLD: &[u8] = b"<LegalHold><Status>ON</Status></LegalHold>";
@@ -246,7 +246,7 @@ fn a_key_that_is_too_long_is_refused_before_its_tags_are_read() {
 
 /// A known class: settings that could not be read counted as settings that are not there.
 #[test]
-fn a_policy_that_cannot_be_read_is_no_permission() {
+fn an_unreadable_bucket_policy_fails_requests_with_503() {
     let world = world();
     put(&world, "/bucket/key");
     set(&world, "bucket", &[allow("s3:*")]);

@@ -106,7 +106,7 @@ fn completion(algorithm: Algorithm, parts: [&[u8]; 2], stated: [&[u8]; 2]) -> St
 }
 
 #[test]
-fn uploads_in_parts_have_the_checksums_they_were_begun_with() {
+fn multipart_uploads_use_the_checksum_algorithm_that_they_were_created_with() {
     let world = world();
     let (first, second) = (bytes(5 << 20), bytes(1234));
     let whole = [&*first, &*second].concat();
@@ -172,7 +172,7 @@ fn shows_default(world: &World, target: &str, data: &[u8]) {
 }
 
 #[test]
-fn what_states_no_checksum_gets_one() {
+fn an_upload_without_a_checksum_gets_the_default_one() {
     let world = world();
     let name = header_name(Algorithm::DEFAULT);
     // As they rest: in records, packed, in runs, with a last stripe of any length.
@@ -204,7 +204,7 @@ fn what_states_no_checksum_gets_one() {
 }
 
 #[test]
-fn what_cannot_be_combined_is_refused() {
+fn invalid_combinations_of_checksum_algorithm_and_type_are_refused() {
     let world = world();
     for (algorithm, kind) in [
         ("SHA1", "FULL_OBJECT"),

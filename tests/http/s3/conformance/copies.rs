@@ -38,7 +38,7 @@ fn described(world: &World, key: &str) -> [String; 4] {
 }
 
 #[test]
-fn directives_say_what_goes_along() {
+fn directives_select_whether_metadata_and_tags_are_copied_or_replaced() {
     let data = bytes(200_000);
     let world = with_source(&data);
     let red = ("x-amz-meta-color", "red");
@@ -76,7 +76,7 @@ fn directives_say_what_goes_along() {
 }
 
 #[test]
-fn a_copy_onto_itself_changes_something() {
+fn a_copy_onto_itself_must_change_something() {
     let world = world();
     let tagged = [("x-amz-tagging", "a=1")];
     assert_eq!(world.ask("PUT", "/bucket/source", &tagged, b"data").status, 200);

@@ -154,7 +154,7 @@ fn a_refused_completion_names_the_part() {
 }
 
 #[test]
-fn s3s_own_text_stands_beside_what_was_wrong() {
+fn an_error_has_s3s_message_and_a_separate_reason() {
     let world = world();
     let answer = world.ask("PUT", "/bucket?tagging", &[], b"<Tagging><Other/></Tagging>");
     refused(&answer, 400, "MalformedXML");

@@ -248,7 +248,7 @@ fn provoke(code: Code, world: &World) -> Option<Response> {
 }
 
 #[test]
-fn every_code_is_answered_where_it_is_due() {
+fn every_error_code_is_returned_with_its_status() {
     let mut wrong = Vec::new();
     for code in Code::ALL {
         let world = world();
@@ -280,7 +280,7 @@ fn an_error_of_a_head_has_its_status_and_no_body() {
 }
 
 #[test]
-fn a_bearer_of_metrics_is_nobody_elsewhere() {
+fn a_metrics_bearer_token_is_refused_for_s3_requests() {
     let world = world();
     let claims = format!(r#"{{"sub":"{}"}}"#, basalt_s3::testing::ACCESS);
     let token = bearer(r#"{"alg":"HS512"}"#, &claims, basalt_s3::testing::SECRET);

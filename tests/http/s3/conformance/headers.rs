@@ -12,7 +12,7 @@ type Asked<'a> = (&'static str, &'a str, &'a [(&'a str, &'a str)]);
 const SOURCE: (&str, &str) = ("x-amz-copy-source", "bucket/key");
 
 #[test]
-fn the_owner_of_a_bucket_can_be_expected() {
+fn the_expected_bucket_owner_is_checked() {
     let world = world();
     assert_eq!(world.ask("PUT", "/bucket/key", &[], b"data").status, 200);
     let id = begin(&world, "parts", &[]);
@@ -46,7 +46,7 @@ fn the_owner_of_a_bucket_can_be_expected() {
 }
 
 #[test]
-fn headers_that_ask_for_what_is_not_there_are_never_passed_over() {
+fn headers_for_unsupported_features_are_refused_and_never_ignored() {
     let world = world();
     assert_eq!(world.ask("PUT", "/bucket/key", &[], b"data").status, 200);
     for name in [
@@ -75,7 +75,7 @@ fn headers_that_ask_for_what_is_not_there_are_never_passed_over() {
 }
 
 #[test]
-fn every_answer_says_which_request_it_is_of() {
+fn every_response_has_a_request_id_and_the_standard_headers() {
     let world = world();
     for (method, target) in [
         ("GET", "/"),
@@ -157,7 +157,7 @@ fn the_hash_of_a_body_need_not_be_among_the_signed_headers() {
 
 /// Some clients sign the hash of the body, and do not send it.
 #[test]
-fn the_hash_of_a_body_need_not_be_said() {
+fn a_signed_payload_hash_may_be_omitted_from_the_headers() {
     let world = world();
     let put = || TestRequest::new("PUT", "/bucket/key", "");
     assert_eq!(world.send(&put().sign_unsaid(b"data"), b"data").status, 200);
@@ -178,7 +178,7 @@ fn the_hash_of_a_body_need_not_be_said() {
 
 /// `curl -T` before version 8 signs the hash of no body.
 #[test]
-fn an_upload_whose_body_was_left_out_is_an_unsigned_one() {
+fn an_upload_that_curl_signs_without_its_body_counts_as_an_unsigned_payload() {
     let world = world();
     let put = |path| TestRequest::new("PUT", path, "");
     for data in [vec![1; 4], vec![2; 100_000]] {
@@ -207,7 +207,7 @@ fn an_upload_whose_body_was_left_out_is_an_unsigned_one() {
 }
 
 #[test]
-fn a_signed_body_is_not_exchanged_in_the_name_of_curl() {
+fn a_curl_user_agent_does_not_allow_replacing_a_signed_body() {
     let world = world();
     let put = || TestRequest::new("PUT", "/bucket/key", &basalt_s3::testing::sha256_hex(b""));
     for signed in [
@@ -221,7 +221,7 @@ fn a_signed_body_is_not_exchanged_in_the_name_of_curl() {
 }
 
 #[test]
-fn what_a_replica_is_to_keep_of_its_source_is_refused() {
+fn replication_source_headers_are_refused_in_ordinary_requests() {
     let world = world();
     assert_eq!(world.ask("PUT", "/bucket/key", &[], b"data").status, 200);
     for header in [
@@ -241,7 +241,7 @@ fn what_a_replica_is_to_keep_of_its_source_is_refused() {
 }
 
 #[test]
-fn a_link_that_deletes_one_object_forces_nothing() {
+fn an_unsigned_force_delete_header_is_refused() {
     let world = world();
     assert_eq!(world.ask("PUT", "/bucket/a/key", &[], b"data").status, 200);
     let delete = || TestRequest::new("DELETE", "/bucket/a", "UNSIGNED-PAYLOAD");
@@ -271,7 +271,7 @@ fn a_redirect_is_kept_and_stays_with_its_object() {
 }
 
 #[test]
-fn a_bucket_is_where_it_was_created() {
+fn a_bucket_reports_the_region_that_it_was_created_with() {
     let world = world();
     let create = |name: &str, region: &str| {
         let document = format!(

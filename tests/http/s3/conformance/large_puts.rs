@@ -25,7 +25,7 @@ fn uploads(world: &World) -> usize {
 }
 
 #[test]
-fn the_object_is_that_of_a_single_put() {
+fn a_large_put_looks_like_a_single_part_object() {
     let world = world();
     // The last size has more parts than a record lists.
     for size in [THRESHOLD, THRESHOLD + 1, 5 * PART, 17 * PART + 1] {
@@ -61,7 +61,7 @@ fn the_object_is_that_of_a_single_put() {
 }
 
 #[test]
-fn it_is_written_in_parts_and_leaves_nothing_if_it_fails() {
+fn a_large_put_is_written_in_parts_and_leaves_nothing_if_it_fails() {
     let world = world();
     let data = bytes(6 * PART);
     let request = plain("PUT", "/bucket/key", &[], &data).sign();

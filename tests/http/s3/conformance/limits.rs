@@ -16,7 +16,7 @@ fn names_of_buckets_have_3_to_63_characters() {
 }
 
 #[test]
-fn user_metadata_has_2_kib() {
+fn user_metadata_is_limited_to_2_kib() {
     let world = world();
     // Names count without their prefix.
     for (length, status) in [(2046, 200), (2047, 400)] {

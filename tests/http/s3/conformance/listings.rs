@@ -21,7 +21,7 @@ fn with_keys(keys: &[&str]) -> World {
 const KEYS: [&str; 8] = ["a", "b/", "b/1", "b/2/x", "b/2/y", "c!", "c/1", "d"];
 
 #[test]
-fn a_page_that_is_not_the_last_takes_one_page_of_the_drives() {
+fn a_truncated_page_needs_only_one_page_from_the_drives() {
     let world = with_keys(&KEYS);
     for form in ["list-type=2", "versions"] {
         world.store.test_mailbox().pages.set(0);
@@ -64,7 +64,7 @@ fn prefix_and_delimiter_select_and_group() {
 }
 
 #[test]
-fn markers_begin_behind_a_key_or_a_group() {
+fn a_listing_starts_after_the_key_or_common_prefix_in_its_marker() {
     let world = with_keys(&KEYS);
     let cases: [(&str, &[&str], &[&str]); 7] = [
         ("a", &["c!", "d"], &["b/", "c/"]),
@@ -127,7 +127,7 @@ fn pages_of_any_size_make_the_same_listing() {
 }
 
 #[test]
-fn names_are_encoded_where_it_is_asked_for() {
+fn names_are_url_encoded_on_request() {
     let world = with_keys(&["a%20b/%C3%A9", "a%20b/%2B%26", "x%0Ay"]);
     for (query, keys) in [
         ("prefix=a%20b%2F", ["a b/+&amp;", "a b/é"]),
@@ -156,7 +156,7 @@ fn names_are_encoded_where_it_is_asked_for() {
 }
 
 #[test]
-fn the_second_version_tells_what_it_was_asked() {
+fn list_objects_v2_applies_and_echoes_its_parameters() {
     let world = with_keys(&["a", "b"]);
     let page = world.ask("GET", "/bucket?list-type=2&start-after=a&max-keys=5", &[], b"");
     assert_eq!((page.element("StartAfter"), page.element("MaxKeys")), ("a", "5"));
@@ -213,7 +213,7 @@ fn times_of_listings_are_those_of_objects() {
 }
 
 #[test]
-fn a_listing_tells_metadata_and_tags_to_who_asks_and_may_read_them() {
+fn a_listing_includes_metadata_and_tags_only_on_request_and_with_permission() {
     let world = world();
     let headers =
         [("x-amz-meta-full-name", "Zoë"), ("x-amz-tagging", "a%2Bb=1&c=2"), ("expires", "never")];

@@ -252,7 +252,7 @@ fn policy_errors_are_reported_by_kind() {
 }
 
 #[test]
-fn a_key_has_no_listings() {
+fn listing_uploads_or_versions_on_an_object_path_is_refused() {
     let world = world();
     for target in ["/bucket/key?uploads", "/bucket/key?versions"] {
         refused(&world.ask("GET", target, &[], b""), 400, "InvalidRequest");

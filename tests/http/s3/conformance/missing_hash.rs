@@ -33,7 +33,7 @@ fn send_but(last: usize, world: &World, request: &TestRequest, data: &[u8]) -> P
 }
 
 #[test]
-fn objects_parts_and_documents_are_taken() {
+fn objects_parts_and_documents_are_accepted_without_a_hash_header() {
     let world = world();
     for data in [LONG, PIECE_BYTES, PIECE_BYTES + 1, ROOM].map(bytes) {
         assert_eq!(world.send(&put("/bucket/key").sign_unsaid(&data), &data).status, 200);
@@ -72,14 +72,14 @@ fn nothing_is_stored_or_revealed_before_the_signature_is_verified() {
 }
 
 #[test]
-fn an_unknown_key_is_refused_by_its_head() {
+fn an_unknown_access_key_is_refused_before_the_body_arrives() {
     let (world, data) = (world(), bytes(ROOM));
     let request = put("/bucket/key").by(("nobody", "wrong")).sign_unsaid(&data);
     refused(&world.end(send_but(ROOM, &world, &request, &data)), 403, "InvalidAccessKeyId");
 }
 
 #[test]
-fn strangers_take_bounded_room_and_hold_up_no_other_kind_of_upload() {
+fn unverified_uploads_use_bounded_space_and_block_no_other_kind_of_upload() {
     let (world, data) = (world(), bytes(ROOM));
     let stranger = put("/bucket/key").by((ACCESS, "wrong")).sign_unsaid(&data);
     let own = put("/bucket/key").sign_unsaid(&data);

@@ -7,7 +7,7 @@ use basalt_s3::testing::bytes;
 
 #[test]
 #[ignore = "slow"]
-fn who_reads_while_an_object_is_overwritten_gets_one_of_both() {
+fn a_read_during_an_overwrite_gets_the_old_or_the_new_object() {
     const BYTES: usize = 100_000;
     let world = world();
     world.delay_requests(Duration::from_millis(1));
@@ -34,7 +34,7 @@ fn who_reads_while_an_object_is_overwritten_gets_one_of_both() {
 
 #[test]
 #[ignore = "slow"]
-fn a_copy_of_an_object_that_is_overwritten_is_one_of_both() {
+fn a_copy_during_an_overwrite_gets_the_old_or_the_new_object() {
     const BYTES: usize = 100_000;
     let world = world();
     world.delay_requests(Duration::from_millis(1));

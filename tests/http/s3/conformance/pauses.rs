@@ -15,7 +15,7 @@ fn begin(world: &World, target: &str) -> Pipe {
 }
 
 #[test]
-fn who_pauses_for_minutes_reads_on() {
+fn a_paused_download_resumes() {
     let world = world();
     let data = bytes(20 << 20);
     assert_eq!(world.ask("PUT", "/bucket/key", &[], &data).status, 200);
@@ -33,7 +33,7 @@ fn who_pauses_for_minutes_reads_on() {
 }
 
 #[test]
-fn who_pauses_makes_room_for_others() {
+fn paused_downloads_do_not_block_a_new_one() {
     let world = world();
     let data = bytes(20 << 20);
     assert_eq!(world.ask("PUT", "/bucket/key", &[], &data).status, 200);

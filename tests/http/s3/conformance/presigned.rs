@@ -16,7 +16,7 @@ fn follow(world: &World, method: &'static str, target: &str, body: &[u8]) -> u16
 }
 
 #[test]
-fn every_verb_works_by_a_link() {
+fn every_http_method_works_with_a_presigned_url() {
     let world = world();
     assert_eq!(follow(&world, "PUT", "/other", b""), 200);
     assert_eq!(follow(&world, "HEAD", "/other", b""), 200);
@@ -53,7 +53,7 @@ fn every_verb_works_by_a_link() {
 }
 
 #[test]
-fn a_link_is_good_for_what_it_was_made_for() {
+fn a_presigned_url_is_valid_only_for_the_request_that_was_signed() {
     let world = world();
     assert_eq!(world.ask("PUT", "/bucket/key", &[], b"data").status, 200);
     let get = link("GET", "/bucket/key").presign("60");
@@ -72,7 +72,7 @@ fn a_link_is_good_for_what_it_was_made_for() {
 }
 
 #[test]
-fn a_link_lives_for_1_second_to_7_days() {
+fn a_presigned_url_is_valid_for_1_second_to_7_days() {
     let world = world();
     assert_eq!(world.ask("PUT", "/bucket/key", &[], b"data").status, 200);
     let cases = [("1", 200), ("604800", 200), ("-7", 403), ("0", 403), ("604801", 403), ("x", 400)];
@@ -88,7 +88,7 @@ fn a_link_lives_for_1_second_to_7_days() {
 }
 
 #[test]
-fn headers_may_stand_in_a_link() {
+fn a_presigned_url_may_carry_headers_as_query_parameters() {
     let world = world();
     let query = "/bucket/key?x-amz-meta-color=blue&x-amz-tagging=a%3Db";
     assert_eq!(follow(&world, "PUT", query, b"data"), 200);
@@ -101,7 +101,7 @@ fn headers_may_stand_in_a_link() {
 
 /// SDKs write the checksum of the empty body that they know into a link for an upload.
 #[test]
-fn a_checksum_in_a_link_binds_no_body() {
+fn a_checksum_in_a_presigned_url_is_not_checked_against_the_body() {
     let world = world();
     let stated = "x-amz-checksum-crc32=AAAAAA%3D%3D&x-amz-sdk-checksum-algorithm=CRC32";
     let key = format!("/bucket/key?{stated}&x-id=PutObject");

@@ -14,7 +14,7 @@ use super::unknown_length;
 const MIB: usize = 1 << 20;
 
 #[test]
-fn a_bucket_takes_what_its_quota_leaves() {
+fn a_bucket_accepts_writes_up_to_its_quota() {
     let world = world();
     let set = |size: usize| {
         let quota = json!({"size": size * MIB, "quotatype": "hard"}).to_string();
@@ -55,7 +55,7 @@ fn a_bucket_takes_what_its_quota_leaves() {
 }
 
 #[test]
-fn an_overwrite_in_parts_needs_only_the_difference_in_size() {
+fn a_multipart_overwrite_needs_only_the_difference_in_size() {
     const SIZE: usize = 100_000;
     let world = keyed();
     world.store.uploads().limit_single_payloads(80_000);
@@ -84,7 +84,7 @@ fn an_overwrite_in_parts_needs_only_the_difference_in_size() {
 }
 
 #[test]
-fn a_full_bucket_is_full_to_all_who_come_together_to_a_core_that_knows_nothing() {
+fn a_full_bucket_refuses_concurrent_puts_on_a_core_with_no_cached_usage() {
     let world = world();
     assert_eq!(world.ask("PUT", "/bucket/all", &[], &[7; 1000]).status, 200);
     // Drives count an object once they have its certificate, which a slow drive delays.

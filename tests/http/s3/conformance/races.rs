@@ -16,7 +16,7 @@ fn ready(world: &World) -> (String, String) {
 }
 
 #[test]
-fn completions_that_meet_have_the_same_answer() {
+fn concurrent_completions_get_the_same_response() {
     for seed in 0..12 {
         let world = World::new(seed);
         assert_eq!(world.ask("PUT", "/bucket", &[], b"").status, 200);
@@ -33,7 +33,7 @@ fn completions_that_meet_have_the_same_answer() {
 }
 
 #[test]
-fn of_a_completion_and_an_abort_that_meet_one_finds_no_upload() {
+fn the_loser_of_a_race_between_completion_and_abort_gets_no_such_upload() {
     let mut completed = 0;
     for seed in 0..24 {
         let world = World::new(seed);
@@ -62,7 +62,7 @@ fn of_a_completion_and_an_abort_that_meet_one_finds_no_upload() {
 }
 
 #[test]
-fn whoever_looks_finds_an_upload_or_its_object() {
+fn either_the_upload_or_its_object_is_visible_during_a_completion() {
     let mut listed = 0;
     for seed in 0..24 {
         let world = World::new(seed);

@@ -8,7 +8,7 @@ const THEN: &str = "Fri, 24 May 2013 00:00:00 GMT";
 const BEFORE: &str = "Thu, 23 May 2013 23:59:59 GMT";
 
 #[test]
-fn a_range_selects_what_http_says() {
+fn ranges_follow_the_http_specification() {
     let world = world();
     assert_eq!(world.ask("PUT", "/bucket/ten", &[], b"0123456789").status, 200);
     let cases: [(&str, u16, &str, &str); 19] = [
@@ -66,7 +66,7 @@ fn an_empty_object_has_no_ranges() {
 }
 
 #[test]
-fn a_range_may_depend_on_what_is_there() {
+fn if_range_applies_the_range_only_if_its_validator_matches() {
     let world = world();
     assert_eq!(world.ask("PUT", "/bucket/ten", &[], b"0123456789").status, 200);
     let etag = etag(b"0123456789");
@@ -80,7 +80,7 @@ fn a_range_may_depend_on_what_is_there() {
 }
 
 #[test]
-fn ranges_are_right_at_every_edge_of_how_objects_rest() {
+fn ranges_are_correct_at_every_boundary_of_the_storage_layout() {
     let world = world();
     for length in [4095, 4096, 4097, 131_072, 1_048_577, 2_500_000] {
         let data = bytes(length);

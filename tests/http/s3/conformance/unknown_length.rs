@@ -113,7 +113,7 @@ fn nothing_becomes_visible_before_all_of_it_is_verified() {
 
 /// As SDKs send a stream whose checksum comes behind it.
 #[test]
-fn a_length_may_be_missing_in_chunks_too() {
+fn an_aws_chunked_upload_may_omit_its_length() {
     let world = world();
     let form = "STREAMING-UNSIGNED-PAYLOAD-TRAILER";
     let request = TestRequest::new("PUT", "/bucket/key", form);
@@ -125,7 +125,7 @@ fn a_length_may_be_missing_in_chunks_too() {
 }
 
 #[test]
-fn a_part_says_its_length() {
+fn a_part_needs_a_content_length() {
     let world = world();
     let id = begin(&world, "key", &[]);
     let mut request = TestRequest::new("PUT", "/bucket/key", UNSIGNED);
@@ -165,7 +165,7 @@ fn a_refusal_does_not_wait_for_the_body() {
 }
 
 #[test]
-fn a_condition_is_weighed_again_at_the_end() {
+fn a_precondition_is_checked_again_when_the_body_ends() {
     let world = world();
     let request = TestRequest::new("PUT", "/bucket/key", UNSIGNED).with("if-none-match", "*");
     let pipe = stream(&world, request, &bytes(PIECE + 1));
@@ -177,7 +177,7 @@ fn a_condition_is_weighed_again_at_the_end() {
 
 /// `curl -T -` before version 8: what was read in search of its hash is part of the object.
 #[test]
-fn neither_length_nor_hash_need_be_said() {
+fn a_chunked_upload_from_curl_needs_neither_length_nor_payload_hash() {
     let (world, data) = (world(), bytes(200_000));
     let pipe =
         stream_signed(&world, TestRequest::new("PUT", "/bucket/key", "").sign_as_curl(), &data);
@@ -186,7 +186,7 @@ fn neither_length_nor_hash_need_be_said() {
 }
 
 #[test]
-fn a_hash_that_is_not_sent_covers_all_of_a_stream() {
+fn a_signed_hash_that_is_omitted_from_the_headers_covers_the_whole_stream() {
     let (world, data) = (world(), bytes(1_100_000));
     let request = TestRequest::new("PUT", "/bucket/key", "").sign_unsaid(&data);
     let pipe = stream_signed(&world, request, &data);

@@ -40,7 +40,7 @@ impl Test {
 }
 
 #[test]
-fn every_backup_of_the_service_serves_and_the_wraps_stay_bounded() {
+fn every_backup_of_the_service_decrypts_objects_and_wrapped_keys_stay_bounded() {
     let test = Test::new(VAULT);
     test.put_each_kind();
     let mut backups = Vec::new();

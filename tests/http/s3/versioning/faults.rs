@@ -102,7 +102,7 @@ fn versions_survive_the_drives_that_may_be_lost() {
 }
 
 #[test]
-fn versions_that_are_written_while_a_drive_is_away_reach_it() {
+fn versions_written_while_a_drive_is_offline_are_healed_onto_it() {
     let world = versioned();
     let first = put(&world, "key", &bytes(100_000));
     world.simulation.run_for(Duration::from_secs(10));
@@ -240,7 +240,7 @@ fn a_put_that_is_cut_off_leaves_all_versions_or_adds_one() {
 
 #[test]
 #[ignore = "slow"]
-fn a_removal_that_is_cut_off_is_done_or_not() {
+fn an_interrupted_version_delete_is_atomic() {
     let newest = |ids: &[String]| format!("/bucket/key?versionId={}", ids[2]);
     is_all_or_nothing("DELETE", newest, |_| vec![1, 0], 204);
     let oldest = |ids: &[String]| format!("/bucket/key?versionId={}", ids[0]);

@@ -77,7 +77,7 @@ fn a_browser_is_shown_credentials_that_no_other_page_reads() {
 }
 
 #[test]
-fn nothing_of_one_sign_in_is_good_for_another() {
+fn the_cookie_state_code_and_nonce_of_one_sign_in_are_invalid_in_another() {
     let (world, provider) = begin();
     set_up(&world, "role_policy=readonly");
     let visit = |claims| Visit::new(&world, &provider, "", &claims);
@@ -110,7 +110,7 @@ fn nothing_of_one_sign_in_is_good_for_another() {
 }
 
 #[test]
-fn an_attempt_ends_with_its_time_and_with_its_provider() {
+fn a_sign_in_attempt_fails_when_it_expires_or_its_provider_changes() {
     let (world, provider) = begin();
     set_up(&world, "role_policy=readonly");
     let visit = || Visit::new(&world, &provider, "", &json!({}));
@@ -129,7 +129,7 @@ fn an_attempt_ends_with_its_time_and_with_its_provider() {
 }
 
 #[test]
-fn of_several_providers_one_is_chosen() {
+fn a_browser_chooses_one_of_several_providers() {
     let (world, provider) = begin();
     set_up(&world, "role_policy=readonly display_name=R&D");
     let without_secret = format!("config_url={CONFIG_URL} client_id=public role_policy=writeonly");
@@ -141,7 +141,7 @@ fn of_several_providers_one_is_chosen() {
 }
 
 #[test]
-fn settings_say_what_is_asked_for_and_where_browsers_come_back() {
+fn settings_determine_the_scopes_and_the_redirect_uri() {
     let world = World::set_up(1, false, |settings| {
         settings.public_url = PublicUrl::parse("https://s3.test").expect("an address");
     });

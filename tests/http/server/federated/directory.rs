@@ -66,7 +66,7 @@ fn attach(
 }
 
 #[test]
-fn people_of_a_directory_may_what_they_and_their_groups_may() {
+fn ldap_users_get_their_own_policies_and_those_of_their_groups() {
     let (world, _) = begin();
     let denied = attach(&world, ("user", "ann"), "readonly");
     denied.is(501, "XMinioLDAPNotEnabled");
@@ -118,7 +118,7 @@ fn a_distinguished_name_has_a_limit() {
 }
 
 #[test]
-fn people_of_a_directory_sign_in_at_the_console() {
+fn ldap_users_sign_in_at_the_console() {
     let (world, _) = begin();
     with_directory(&world);
     attach(&world, ("user", "ann"), "readonly").is_done();
@@ -145,7 +145,7 @@ fn people_of_a_directory_sign_in_at_the_console() {
 
 /// Known classes: a name that is a filter, no password, and the account that looks people up.
 #[test]
-fn nobody_signs_in_by_what_is_not_theirs() {
+fn wrong_passwords_filter_injection_and_the_lookup_account_cannot_sign_in() {
     let (world, _) = begin();
     with_directory(&world);
     attach(&world, ("group", "cn=staff,ou=groups,dc=test"), "consoleAdmin").is_done();
@@ -177,7 +177,7 @@ const OF_DIRECTORY: (&str, &str) = ("PUT", "idp/ldap/add-service-account");
 
 /// `mc idp ldap accesskey`.
 #[test]
-fn people_of_a_directory_have_access_keys() {
+fn ldap_users_can_have_service_accounts() {
     let (world, _) = begin();
     let key = |name: &str, target: &str| json!({"accessKey": name, "secretKey": "secret-of-a-key", "targetUser": target});
     put_sealed(&world, ROOT, OF_DIRECTORY, &key("key-1", "ann")).is(501, "XMinioLDAPNotEnabled");
@@ -283,7 +283,7 @@ fn sessions_follow_the_directory_and_end_with_their_owner() {
 }
 
 #[test]
-fn a_session_ends_with_its_owner_though_her_name_was_spelled_anew() {
+fn a_session_ends_with_its_user_even_after_the_name_changed_case() {
     let (world, _) = begin();
     with_directory(&world);
     attach(&world, ("user", "ann"), "readonly").is_done();
@@ -299,7 +299,7 @@ fn a_session_ends_with_its_owner_though_her_name_was_spelled_anew() {
 }
 
 #[test]
-fn a_session_that_cannot_be_followed_is_short() {
+fn a_session_is_short_if_its_sign_in_cannot_be_recorded() {
     let (world, _) = begin();
     with_directory(&world);
     attach(&world, ("user", "ann"), "readonly").is_done();
@@ -316,7 +316,7 @@ fn a_session_that_cannot_be_followed_is_short() {
 }
 
 #[test]
-fn access_keys_follow_the_directory_while_it_answers() {
+fn service_accounts_follow_directory_changes_only_while_lookups_work() {
     let world = with_key();
     world.server().start_ldap_sync(&Runner::new(world.runtime.clone()), Ownership::Local);
     let later = || {
@@ -346,7 +346,7 @@ fn access_keys_follow_the_directory_while_it_answers() {
 }
 
 #[test]
-fn who_has_left_the_directory_gets_no_key_by_one_that_has_not_followed_yet() {
+fn a_removed_ldap_user_cannot_create_or_enable_service_accounts_before_the_sync() {
     let world = with_key();
     let further = json!({"accessKey": "further", "secretKey": KEY.1});
     put_sealed(&world, KEY, OF_DIRECTORY, &further).is_done();
@@ -391,7 +391,7 @@ fn the_log_warns_of_access_keys_that_an_export_leaves_out() {
 
 /// A user of the store is not whoever has the same name in the directory, and rights of others take a right.
 #[test]
-fn nobody_makes_access_keys_for_others_of_a_directory() {
+fn creating_a_service_account_for_another_ldap_user_needs_permission() {
     let (world, _) = begin();
     with_directory(&world);
     attach(&world, ("user", "ann"), "consoleAdmin").is_done();
@@ -423,7 +423,7 @@ fn nobody_makes_access_keys_for_others_of_a_directory() {
 
 /// A key that is bound by a policy gives out none that is not, and comes to no other directory's people.
 #[test]
-fn bounds_hold_for_access_keys_of_a_directory() {
+fn a_restricted_ldap_service_account_cannot_create_a_less_restricted_one() {
     let (world, _) = begin();
     with_directory(&world);
     attach(&world, ("user", "ann"), "consoleAdmin").is_done();

@@ -213,7 +213,7 @@ fn a_delete_waits_for_protection_that_a_client_has_set_at_the_target() {
 
 #[test]
 #[ignore = "slow"]
-fn the_first_unfaithful_replica_is_removed_and_stops_the_target() {
+fn the_first_replica_that_differs_from_its_source_is_removed_and_stops_the_target() {
     for (header, word) in [
         (VERSION_ID, "version ID"),
         ("etag", "ETag"),

@@ -71,7 +71,7 @@ fn finish(world: &World, begun: &Response, headers: &[(&str, &str)]) -> Response
 }
 
 #[test]
-fn what_is_sent_twice_is_there_once() {
+fn a_replica_that_is_sent_twice_is_stored_once() {
     let world = versioned(1);
     let completing = [REQUEST, ("x-minio-source-mtime", "2013-05-23T00:02:00Z")];
     for _ in 0..2 {
@@ -90,7 +90,7 @@ fn what_is_sent_twice_is_there_once() {
 }
 
 #[test]
-fn the_latest_is_current_in_whatever_order_they_come() {
+fn the_newest_replica_is_current_in_any_order_of_arrival() {
     let world = versioned(1);
     let current = || world.ask("GET", "/bucket/key", &[], b"").body[..1].to_vec();
     for number in [5, 2, 3] {
@@ -118,7 +118,7 @@ fn the_latest_is_current_in_whatever_order_they_come() {
 }
 
 #[test]
-fn it_takes_the_right_to_replicate_beside_that_of_a_client() {
+fn a_replica_needs_the_replicate_permission_as_well_as_the_ordinary_one() {
     let world = versioned(1);
     let allow = |actions: &[&str]| {
         let statement = json!({"Effect": "Allow", "Principal": "*", "Action": actions, "Resource": "arn:aws:s3:::bucket/*"});
@@ -177,7 +177,7 @@ fn object_lock_holds_against_replication() {
 }
 
 #[test]
-fn no_replica_takes_the_place_of_a_version() {
+fn a_replica_never_replaces_an_existing_version() {
     let world = world();
     put(&world, "key", &[], b"own");
     refused(&send(&world, ("PUT", 1), &[]), 400, "InvalidRequest");
@@ -198,7 +198,7 @@ fn no_replica_takes_the_place_of_a_version() {
 }
 
 #[test]
-fn the_latest_is_current_after_a_client_has_removed_one() {
+fn the_newest_remaining_replica_is_current_after_a_client_deletes_one() {
     let world = versioned(1);
     for number in [2, 1, 3] {
         assert_eq!(send(&world, ("PUT", number), &[]).status, 200);
@@ -212,7 +212,7 @@ fn the_latest_is_current_after_a_client_has_removed_one() {
 
 #[test]
 #[ignore = "slow"]
-fn a_sender_that_finds_a_late_replica_there_leaves_the_latest_current() {
+fn the_newest_version_stays_current_when_an_older_replica_is_interrupted() {
     let mut were_halfway = 0;
     for (step, is_marker) in (0..40).flat_map(|step| [(step, false), (step, true)]) {
         let world = versioned(1);

@@ -56,7 +56,7 @@ fn large_puts_many_headers_and_utf_8_arrive() {
 }
 
 #[test]
-fn every_way_to_write_arrives_as_it_is_here() {
+fn every_kind_of_write_is_replicated_unchanged() {
     let sites = Sites::new(2);
     let (here, there) = (&sites.worlds[0], &sites.worlds[1]);
     replicate(here, 1, MARKERS);
@@ -133,7 +133,7 @@ fn versions_wait_for_a_target_that_is_down_and_arrive_in_order() {
 
 #[test]
 #[ignore = "slow"]
-fn a_backlog_of_several_pages_arrives_whole() {
+fn a_backlog_of_several_pages_is_replicated_completely() {
     let sites = Sites::new(2);
     let here = &sites.worlds[0];
     replicate(here, 1, "");
@@ -173,7 +173,7 @@ fn deletions_are_sent_only_where_the_rule_says_so() {
 }
 
 #[test]
-fn what_was_there_before_is_sent_where_the_rule_says_so_and_its_filter_holds() {
+fn existing_objects_are_replicated_if_the_rule_enables_it_and_its_filter_matches() {
     let sites = Sites::new(3);
     let here = &sites.worlds[0];
     let tagged = [("x-amz-tagging", "a=b")];
@@ -196,7 +196,7 @@ fn what_was_there_before_is_sent_where_the_rule_says_so_and_its_filter_holds() {
 }
 
 #[test]
-fn tags_and_protection_follow_both_ways_and_nothing_goes_round() {
+fn tags_and_legal_holds_replicate_both_ways_without_a_loop() {
     let sites = Sites::new(2);
     let (here, there) = (&sites.worlds[0], &sites.worlds[1]);
     let changes = "<SourceSelectionCriteria><ReplicaModifications><Status>Enabled</Status>\
@@ -338,7 +338,7 @@ fn a_restored_version_stays_though_its_removal_is_pending_for_a_third_site() {
 
 #[test]
 #[ignore = "slow"]
-fn rules_that_count_send_what_exists_wherever_their_request_was_cut_off() {
+fn existing_objects_are_replicated_if_an_interrupted_request_has_stored_the_rule() {
     let mut outcomes = Vec::new();
     while outcomes.last().is_none_or(|(status, _)| *status != 200) {
         let sites = Sites::new(2);
@@ -375,7 +375,7 @@ fn pending_replication_waits_under_a_disabled_rule_and_ends_with_it() {
 }
 
 #[test]
-fn what_is_encrypted_arrives_so_or_not_at_all() {
+fn encrypted_objects_are_replicated_encrypted_or_not_at_all() {
     let sites = Sites::new(2);
     let (here, there) = (&sites.worlds[0], &sites.worlds[1]);
     let master_key = |byte| WrappingKeys::new([byte; 32], Vec::new()).named("key");

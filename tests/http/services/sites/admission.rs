@@ -34,7 +34,7 @@ fn with_ann(count: usize) -> Sites {
 
 #[test]
 #[ignore = "slow"]
-fn a_later_change_elsewhere_brings_back_no_user_and_no_right() {
+fn a_later_change_at_another_site_restores_no_removed_user_or_permission() {
     let sites = with_ann(3);
     let (bob, cat) = (("bob", "secret-of-bob"), ("cat", "secret-of-cat"));
     sites.put_writer(0, bob);
@@ -77,7 +77,7 @@ fn the_next_user_of_a_name_inherits_nothing_from_another_site() {
 }
 
 #[test]
-fn nobody_becomes_root_of_another_site() {
+fn no_replicated_identity_becomes_root_of_another_site() {
     let sites = Sites::joined(2);
     let (namesake, of_root) = ((ROOTS[1].0, "not-that-of-root"), ("key-of-root", "secret-of-key"));
     sites.put_writer(0, namesake);
@@ -90,7 +90,7 @@ fn nobody_becomes_root_of_another_site() {
 }
 
 #[test]
-fn only_a_site_speaks_as_one_and_it_administers_nothing() {
+fn only_site_credentials_may_sync_and_they_allow_no_administration() {
     let sites = with_ann(2);
     let site = credentials(&sites, 0, 1);
     let (question, _) = sites.heard.take().pop().expect("they ask each other");
@@ -106,7 +106,7 @@ fn only_a_site_speaks_as_one_and_it_administers_nothing() {
 }
 
 #[test]
-fn secrets_are_neither_on_the_way_nor_on_drives_and_a_late_answer_counts_for_nothing() {
+fn secrets_are_never_sent_or_stored_in_plaintext_and_replayed_replies_are_ignored() {
     let sites = with_ann(2);
     assert_eq!(sites.s3(0, "PUT", "/bucket", b"").status, 200);
     sites.settle();
@@ -133,7 +133,7 @@ fn secrets_are_neither_on_the_way_nor_on_drives_and_a_late_answer_counts_for_not
 }
 
 #[test]
-fn a_removed_site_is_shut_out_also_where_the_removal_was_not_heard() {
+fn a_removed_site_is_also_refused_by_a_site_that_missed_the_removal() {
     let sites = Sites::joined(3);
     assert_eq!(sites.s3(0, "PUT", "/bucket", b"").status, 200);
     sites.settle();
@@ -158,7 +158,7 @@ fn a_removed_site_is_shut_out_also_where_the_removal_was_not_heard() {
 }
 
 #[test]
-fn nobody_gets_a_right_before_the_denial_that_goes_with_it() {
+fn a_user_gets_no_access_at_another_site_before_its_deny_policy_arrives() {
     let sites = Sites::joined(2);
     let denial = br#"{"Version": "2012-10-17", "Statement": [{"Effect": "Deny", "Action": "s3:DeleteObject", "Resource": "*"}]}"#;
     let add_denial =
@@ -182,7 +182,7 @@ fn nobody_gets_a_right_before_the_denial_that_goes_with_it() {
 }
 
 #[test]
-fn a_site_hears_of_removals_while_it_cannot_read_one_of_its_own_groups() {
+fn a_site_applies_removals_while_one_of_its_own_groups_is_unreadable() {
     let sites = with_ann(2);
     let (world, store) = (&sites.worlds[1], sites.worlds[1].store.clone());
     let identities = world.server().identities().clone();
@@ -197,7 +197,7 @@ fn a_site_hears_of_removals_while_it_cannot_read_one_of_its_own_groups() {
 }
 
 #[test]
-fn what_a_newcomer_brings_does_not_replace_what_an_earlier_one_has_brought() {
+fn a_user_from_a_newly_added_site_does_not_replace_one_of_the_same_name() {
     let sites = Sites::new(3);
     let namesake = ("ann", "of-the-newcomer");
     sites.put_writer(1, ANN);

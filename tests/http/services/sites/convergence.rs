@@ -248,7 +248,7 @@ fn a_delete_reaches_a_copy_whose_sender_has_expired_the_version() {
 
 #[test]
 #[ignore = "slow"]
-fn an_expiry_neither_travels_nor_outranks_a_write() {
+fn a_lifecycle_expiry_is_not_replicated_and_does_not_hide_a_later_write() {
     let sites = Sites::with_locked_bucket(2);
     sites.write_version(0, "first");
     sites.expire(0, "<Expiration><Days>1</Days></Expiration>");

@@ -62,7 +62,7 @@ fn a_version_is_accepted_only_where_its_removal_would_be_replicated() {
 }
 
 #[test]
-fn a_version_that_is_sent_once_more_after_its_removal_goes_again() {
+fn a_version_that_is_resent_after_its_delete_is_deleted_again() {
     let sites = Sites::joined(2);
     assert_eq!(sites.s3(0, "PUT", "/bucket", b"").status, 200);
     sites.settle();
@@ -93,7 +93,7 @@ fn a_slow_upload_to_a_bucket_that_was_just_made_reaches_the_others() {
 }
 
 #[test]
-fn a_bucket_that_has_versions_comes_back_though_it_owes_removals() {
+fn a_deleted_bucket_with_versions_is_recreated_despite_pending_deletes() {
     let sites = Sites::joined(2);
     assert_eq!(sites.s3(0, "PUT", "/bucket", b"").status, 200);
     sites.settle();

@@ -13,7 +13,7 @@ const PUBLIC: &[u8] =
 const TAGS: &[u8] = b"<Tagging><TagSet><Tag><Key>a</Key><Value>b</Value></Tag></TagSet></Tagging>";
 
 #[test]
-fn buckets_with_their_settings_and_versions_come_from_whichever_site() {
+fn buckets_their_settings_and_their_versions_replicate_from_any_site() {
     let sites = Sites::new(3);
     assert_eq!(sites.s3(1, "PUT", "/before", b"").status, 200);
     assert_eq!(sites.s3(1, "PUT", "/before/old", b"old").status, 200);
@@ -52,7 +52,7 @@ fn buckets_with_their_settings_and_versions_come_from_whichever_site() {
 }
 
 #[test]
-fn identities_come_and_go_from_whichever_site_and_then_only_summaries_travel() {
+fn identity_changes_replicate_from_any_site_and_idle_sites_send_only_summaries() {
     let sites = Sites::joined(3);
     sites.put_user(0, ANN);
     let policy = br#"{"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "s3:*", "Resource": "*"}]}"#;
@@ -88,7 +88,7 @@ fn identities_come_and_go_from_whichever_site_and_then_only_summaries_travel() {
 }
 
 #[test]
-fn a_bucket_goes_where_it_is_empty_and_comes_back_where_it_is_not() {
+fn a_bucket_is_deleted_on_all_sites_if_empty_and_recreated_if_one_has_objects() {
     let sites = Sites::joined(2);
     for bucket in ["/emptied", "/filled"] {
         assert_eq!(sites.s3(0, "PUT", bucket, b"").status, 200);
@@ -112,7 +112,7 @@ fn a_bucket_goes_where_it_is_empty_and_comes_back_where_it_is_not() {
 }
 
 #[test]
-fn a_site_that_is_empty_or_new_takes_nothing_from_the_others() {
+fn an_empty_or_new_site_deletes_nothing_from_the_others() {
     let mut sites = Sites::joined(3);
     sites.put_writer(0, ANN);
     assert_eq!(sites.s3(0, "PUT", "/bucket", b"").status, 200);
@@ -138,7 +138,7 @@ fn a_site_that_is_empty_or_new_takes_nothing_from_the_others() {
 }
 
 #[test]
-fn a_site_that_is_restored_catches_up_and_takes_nobody_back() {
+fn a_site_restored_from_a_backup_catches_up_and_revives_no_removed_user() {
     let sites = Sites::joined(2);
     let bob = ("bob", "secret-of-bob");
     sites.put_writer(0, ANN);
@@ -179,7 +179,7 @@ fn a_site_that_is_restored_catches_up_and_takes_nobody_back() {
 }
 
 #[test]
-fn a_public_bucket_that_comes_back_is_not_public() {
+fn a_public_bucket_that_another_site_restores_is_no_longer_public() {
     let sites = Sites::joined(2);
     assert_eq!(sites.s3(0, "PUT", "/bucket", b"").status, 200);
     assert_eq!(sites.s3(0, "PUT", "/bucket?policy", PUBLIC).status, 204);

@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn each_kind_can_be_chosen_and_a_loss_brings_the_whole_set_along() {
+    fn each_workload_can_be_chosen_and_degraded_gets_include_the_healthy_baseline() {
         for &asked in Work::value_variants() {
             let mut chosen = [CLUSTER_GROUPS.concat(), GROUPS.concat()].concat();
             chosen.retain(|kind| is_chosen(*kind, &[asked]));

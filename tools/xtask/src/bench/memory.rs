@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_minute_is_its_own_samples() {
+    fn the_mean_of_a_minute_uses_only_its_own_samples() {
         let samples = [(0, 10), (59, 20), (60, 100), (119, 300), (120, 7)];
         assert_eq!([0, 1, 2].map(|minute| mean(&samples, minute)), [15.0, 200.0, 7.0]);
     }

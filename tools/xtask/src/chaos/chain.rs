@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn a_body_that_was_changed_is_nobodys() {
+    fn a_corrupt_or_truncated_body_does_not_parse() {
         let mut bytes = body(17, 100);
         assert_eq!(parse(&bytes), Some(17));
         bytes[90] ^= 1;

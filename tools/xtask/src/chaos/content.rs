@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions_differ_and_say_whose_they_are() {
+    fn bodies_are_distinct_and_identify_their_key_and_version() {
         let version = Version { key: 3, number: 9 };
         let body = version.bytes(1, 100);
         assert_eq!(Version::claimed_by(&body), Some(version));

@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn an_acknowledged_write_shows_and_nothing_older_does() {
+    fn a_read_must_return_the_last_acknowledged_write() {
         let register = Register::new(1, 1);
         read(&register, Seen::Absent).expect("nothing written yet");
         let one = write(&register, Effect::Bytes(50), Outcome::Acknowledged);
@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_write_may_show_but_once_seen_it_stays() {
+    fn a_write_with_an_unknown_outcome_may_appear_and_must_then_stay() {
         let register = Register::new(1, 1);
         let one = write(&register, Effect::Bytes(50), Outcome::Acknowledged);
         let two = write(&register, Effect::Bytes(60), Outcome::Failed);
@@ -355,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unanswered_write_floats_until_its_server_dies() {
+    fn an_unanswered_write_may_take_effect_late_until_its_server_dies() {
         let register = Register::new(1, 1);
         let one = write(&register, Effect::Bytes(50), Outcome::Unanswered);
         let two = write(&register, Effect::Bytes(60), Outcome::Acknowledged);
@@ -367,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_dead_node_was_asked_is_loose_only_until_all_is_settled() {
+    fn a_dead_nodes_unanswered_write_may_take_effect_late_until_all_keys_are_settled() {
         let register = Register::new(1, 1);
         let one = write(&register, Effect::Bytes(50), Outcome::Unanswered);
         let two = write(&register, Effect::Bytes(60), Outcome::Acknowledged);
@@ -385,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn a_read_may_show_what_was_current_at_any_time_during_it() {
+    fn a_read_may_return_any_version_that_was_current_while_it_ran() {
         let register = Register::new(1, 1);
         let one = write(&register, Effect::Bytes(50), Outcome::Acknowledged);
         let (early, late) = (register.begin_read(0), register.begin_read(0));

@@ -156,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_client_is_chosen_by_form_or_by_name() {
+    fn clients_are_chosen_by_name_or_by_short_or_full_run() {
         let names = |only: &[&str], short| -> Vec<&str> {
             let only: Vec<String> = only.iter().map(|&name| name.to_owned()).collect();
             chosen(&only, short).expect("known").iter().map(|client| client.name).collect()

@@ -372,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_to_be_had_is_absent_and_what_does_not_build_has_failed() {
+    fn an_unavailable_package_is_absent_and_any_other_install_error_is_a_failure() {
         let program = || Program { path: PathBuf::new(), arguments: vec![], version: "1".into() };
         let missing = anyhow::Error::from(NotServed("403".to_owned()));
         let absent = unless_not_served(Err(missing), program()).expect("no failure");
@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn the_version_is_that_of_the_whole_name() {
+    fn a_pinned_version_is_looked_up_by_the_exact_package_name() {
         let requirements = "minio-extra==9\nminio==7.2.20\n";
         assert_eq!(pinned(requirements, "minio").expect("pinned"), "7.2.20");
         assert!(pinned(requirements, "boto3").is_err());

@@ -171,7 +171,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_of_a_program_is_a_check() {
+    fn pass_and_fail_lines_are_counted_as_checks() {
         let mut checks = Checks::new("thing");
         assert!(checks.read_line("PASS it lists"));
         assert!(checks.read_line("FAIL it reads: other bytes: 3"));

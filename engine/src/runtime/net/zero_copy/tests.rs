@@ -187,7 +187,7 @@ fn sockets_beyond_the_limit_copy() {
 }
 
 #[test]
-fn a_task_that_waits_to_read_takes_the_completions() {
+fn a_pending_read_collects_send_completions() {
     on_one_core(|runtime| async move {
         let fixture = Fixture::new(runtime.clone(), u64::MAX, NEVER);
         let (writer, mut reader) = fixture.stalled().await;

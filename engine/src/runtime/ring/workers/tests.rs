@@ -46,7 +46,7 @@ fn calls_that_block_do_not_hold_up_the_next() {
 }
 
 #[test]
-fn a_flush_passes_transfers_and_finds_a_thread_while_they_block() {
+fn a_flush_overtakes_transfers_and_gets_a_thread_while_they_block() {
     let read = Call::Read { offset: 0, into: std::ptr::null_mut(), length: 0 };
     let mut queue = Queue { threads: THREADS_MAX, idle: THREADS_MAX, ..Queue::default() };
     queue.transfers.extend((0..100).map(|id| (id, read)));

@@ -139,7 +139,7 @@ mod tests {
     use crate::calls::listing::json;
 
     #[test]
-    fn documents_come_back() {
+    fn iam_documents_round_trip_through_an_archive() {
         let mapping = Mapping { version: 1, policy: "a,b".to_owned(), updated_at: String::new() };
         let user = UserEntry { secret_key: "secret".to_owned(), status: "enabled".to_owned() };
         let documents = Documents {
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_empty_and_what_is_strange_refused() {
+    fn missing_documents_are_empty_and_malformed_archives_are_refused() {
         let others = archive(&[("other/users.json", b"{"), ("iam-assets/groups.json", b"null")]);
         assert_eq!(Documents::read(&others), Ok(Documents::default()));
         for strange in [&b"no zip"[..], b"", &archive(&[("iam-assets/users.json", b"[1]")])] {

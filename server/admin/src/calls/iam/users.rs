@@ -186,7 +186,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_new_secret_takes_nothing_else_away() {
+    fn changing_a_secret_keeps_the_users_policies_and_groups() {
         let before = put(None, "longenough", "enabled", 1, 7).expect("a user");
         assert!(before.enabled && before.policies.is_empty() && before.groups.is_empty());
         let before = User { policies: vec!["p".into()], groups: vec!["g".into()], ..before };
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn secrets_names_and_states_have_their_form() {
+    fn secrets_access_keys_and_statuses_are_validated() {
         let refused = |secret, state| put(None, secret, state, 1, 7).expect_err("refused").reason;
         assert_eq!(refused("7777777", "enabled"), Reason::SecretInvalid);
         assert_eq!(refused("longenough", "perhaps"), Reason::InvalidArgument);
@@ -209,7 +209,7 @@ mod tests {
 
     /// A known class: users gave themselves a policy where they may change their own secret.
     #[test]
-    fn a_policy_in_the_body_counts_for_nothing() {
+    fn a_policy_in_the_add_user_body_is_ignored() {
         let body = br#"{"secretKey": "longenough", "status": "enabled", "policy": "consoleAdmin"}"#;
         let AddUserRequest { secret, status } = parse(body).expect("read");
         assert!(put(None, &secret, &status, 1, 7).expect("a user").policies.is_empty());

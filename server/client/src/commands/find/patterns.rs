@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_matches_the_last_segment_or_equals_any() {
+    fn a_name_pattern_matches_the_last_segment_or_equals_any_segment() {
         for (pattern, matching, other) in [
             ("*.jpg", "a/b\n.jpg", "a.jpg/b"),
             ("a.b", "a.b/c", "axb"),

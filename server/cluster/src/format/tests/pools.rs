@@ -56,7 +56,7 @@ fn are_refused(steps: &[Step]) -> bool {
 }
 
 #[test]
-fn blank_drives_behind_the_formed_sets_are_new() {
+fn blank_drives_after_the_formatted_sets_become_new_sets() {
     let plan = planned(&[formed(0, (1, 1)), blank(), blank()]);
     assert_eq!((plan.deployment, plan.forms), (OURS, Some(SetIndex(1))));
     assert_eq!(plan.set_count(), SetCount::with_new_sets(1, 3, &plan.maps));
@@ -72,7 +72,7 @@ fn blank_drives_behind_the_formed_sets_are_new() {
 }
 
 #[test]
-fn a_pool_that_was_half_formed_is_formed_anew_or_finished() {
+fn interrupted_formatting_of_a_pool_is_restarted_or_finished() {
     let mut leftovers = forming(1, (1, 3));
     leftovers[2] = LocationContents::Blank;
     let anew = planned(&[formed(0, (1, 1)), leftovers, blank()]);
@@ -150,7 +150,7 @@ fn a_used_set_starts_if_the_earlier_sets_may_know_it() {
 }
 
 #[test]
-fn a_set_that_any_drive_knows_of_is_never_formed_again() {
+fn a_set_that_any_drive_has_recorded_is_never_formatted_again() {
     // Of a first start with two sets, the second is blank.
     let lost = planned(&[formed(0, (2, 2)), blank()]);
     assert_eq!((lost.forms, lost.founded_sets), (None, 2));
@@ -174,7 +174,7 @@ fn a_set_that_any_drive_knows_of_is_never_formed_again() {
 }
 
 #[test]
-fn a_set_whose_drives_are_missing_is_no_new_one() {
+fn a_set_with_missing_drives_is_not_treated_as_new() {
     let plan = planned(&[formed(0, (1, 2)), gone()]);
     assert_eq!((plan.forms, plan.founded_sets), (None, 1));
     assert!(are_refused(&plan.steps[1]));
@@ -202,7 +202,7 @@ fn a_new_pool_needs_each_of_its_drives_and_enough_of_the_others() {
 }
 
 #[test]
-fn half_formed_drives_of_another_attempt_are_no_second_deployment() {
+fn leftovers_of_interrupted_formatting_do_not_count_as_a_second_deployment() {
     let other = |found| match found {
         LocationContents::Ours(of) => {
             LocationContents::Ours(Identity { deployment: DeploymentId(8), ..of })
@@ -268,7 +268,7 @@ fn decided(found: [Vec<LocationContents>; 2], here: u16) -> Decision {
 }
 
 #[test]
-fn the_first_node_forms_a_pool_once_its_nodes_have_answered() {
+fn the_first_node_formats_a_pool_once_the_pools_nodes_have_answered() {
     // One of the others may be away.
     let there = || {
         let mut there = formed(0, (1, 1));
@@ -290,7 +290,7 @@ fn the_first_node_forms_a_pool_once_its_nodes_have_answered() {
 }
 
 #[test]
-fn nothing_is_taken_for_new_before_enough_others_have_shown_themselves() {
+fn a_set_counts_as_new_only_after_a_read_quorum_of_earlier_sets_has_reported() {
     let mut one = vec![LocationContents::Unreached; 4];
     one[1] = LocationContents::Ours(drive(0, 1, (1, 1)));
     let waiting = BootstrapWait::Identities {

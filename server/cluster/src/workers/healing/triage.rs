@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn one_node_begins_and_the_others_take_over() {
+    fn one_node_heals_a_key_first_and_the_others_take_over_later() {
         let first_due = |here| {
             let positions =
                 SetPositions::new([0, 1, 2, 3].map(NodeIndex).to_vec(), NodeIndex(here));

@@ -70,7 +70,7 @@ fn nodes_on_one_port_are_distinguished_by_listen_address() {
 }
 
 #[test]
-fn no_node_here_is_refused() {
+fn drive_urls_that_do_not_include_this_node_are_refused() {
     let refused = this(&["http://a/d", "http://b/d"], listening("[::]:9000")).unwrap_err();
     assert!(refused.contains("none of the drive URLs refers to this node"), "{refused}");
     assert!(
@@ -97,7 +97,7 @@ fn one_node_by_two_names_is_refused() {
 }
 
 #[test]
-fn one_path_of_one_machine_is_refused() {
+fn two_nodes_on_one_machine_cannot_share_a_path() {
     let any = listening("[::]:9000");
     for arguments in [
         ["http://me:9000/d", "http://me:9001/d"],
@@ -133,7 +133,7 @@ fn a_node_that_its_peers_would_not_reach_is_refused() {
 }
 
 #[test]
-fn a_name_that_leads_nowhere_is_refused_on_a_machine_and_awaited_among_containers() {
+fn an_unresolvable_host_is_refused_on_a_machine_and_awaited_in_containers() {
     let any = listening("[::]:9000");
     let refused = this(&["http://me/d", "http://lost/d"], any).unwrap_err();
     assert!(refused.contains("`lost` cannot be resolved: no such name"), "{refused}");

@@ -83,7 +83,7 @@ fn rules_of_buckets_from_minio_delete_no_more_than_minio() {
 }
 
 #[test]
-fn what_is_due_of_a_key() {
+fn expiration_rules_select_the_versions_that_are_due() {
     let deleted = || Rule { deleted_days: Some(3), ..enabled() };
     for (rule, versions, expected) in [
         (expiring(Days(3)), "O3 o9", "--"),
@@ -129,7 +129,7 @@ fn what_is_due_of_a_key() {
 }
 
 #[test]
-fn all_of_a_filter_has_to_hold() {
+fn a_filter_matches_only_if_all_its_conditions_hold() {
     let tags = |pairs: &str| -> Tags {
         let pairs = pairs.split(' ').filter_map(|pair| pair.split_once('='));
         pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
@@ -164,7 +164,7 @@ fn stored_rules_are_read_as_they_were_written_or_not_at_all() {
 }
 
 #[test]
-fn what_is_to_go_to_a_tier() {
+fn transition_rules_select_the_versions_that_are_due() {
     let tier = || "COLD".to_owned();
     let at = |when| Rule { transition: Some(Transition { when, tier: tier() }), ..enabled() };
     let behind = |days, newer| {

@@ -131,7 +131,7 @@ fn pipelined_requests_are_answered_in_their_order() {
 }
 
 #[test]
-fn a_body_that_only_drips_is_answered_and_then_closed() {
+fn a_request_body_below_the_minimum_rate_times_out() {
     let runtime = TestRuntime::default();
     let watch = ConnectionWatchdog::new(runtime.handle(), ConnectionTimeouts::default());
     watch.request_begins();
@@ -163,7 +163,7 @@ fn a_body_that_only_drips_is_answered_and_then_closed() {
 }
 
 #[test]
-fn an_answer_that_is_taken_in_drips_is_cut_off() {
+fn a_response_that_is_read_below_the_minimum_rate_times_out() {
     let runtime = TestRuntime::default();
     let watch = ConnectionWatchdog::new(runtime.handle(), ConnectionTimeouts::default());
     watch.request_begins();
@@ -209,7 +209,7 @@ fn an_idle_connection_is_closed() {
 }
 
 #[test]
-fn a_head_that_comes_in_drips_is_cut_off() {
+fn a_request_head_that_arrives_too_slowly_times_out() {
     let setting = Setting::new();
     let mut connection = setting.connection();
     setting.pipe.send(b"GET /a HTTP/1.1\r\n");
@@ -224,7 +224,7 @@ fn a_head_that_comes_in_drips_is_cut_off() {
 }
 
 #[test]
-fn time_that_the_server_needs_counts_for_nobody() {
+fn server_processing_time_does_not_count_towards_timeouts() {
     let setting = Setting::new();
     let mut connection = setting.connection();
     setting.pipe.send(b"GET /wait HTTP/1.1\r\nhost: h\r\n\r\n");
@@ -253,7 +253,7 @@ fn a_stalled_body_is_answered_and_then_closed() {
 }
 
 #[test]
-fn a_peer_that_takes_nothing_stays_until_others_need_the_room() {
+fn a_client_that_stops_reading_times_out_sooner_when_memory_is_scarce() {
     let timeouts = ConnectionTimeouts::default();
     for (lacks_room, pause) in [(true, timeouts.write), (false, timeouts.pause)] {
         let setting = Setting::new();
@@ -271,7 +271,7 @@ fn a_peer_that_takes_nothing_stays_until_others_need_the_room() {
 
 /// A known class: who was refused while sending was told that the connection is broken, and not why.
 #[test]
-fn who_is_refused_while_sending_is_read_on_until_it_closes() {
+fn a_refused_upload_is_drained_until_the_client_closes() {
     let setting = Setting::new();
     let mut connection = setting.connection();
     setting.pipe.send(b"PUT /refuse HTTP/1.1\r\nhost: h\r\ncontent-length: 9000000\r\n\r\n");
@@ -288,7 +288,7 @@ fn who_is_refused_while_sending_is_read_on_until_it_closes() {
 }
 
 #[test]
-fn who_goes_on_sending_for_long_is_cut_off() {
+fn draining_a_refused_upload_ends_after_the_linger_timeout() {
     let setting = Setting::new();
     let mut connection = setting.connection();
     setting.pipe.send(b"PUT /refuse HTTP/1.1\r\nhost: h\r\ncontent-length: 9000000\r\n\r\n");

@@ -24,7 +24,7 @@ fn facts() -> ConditionValues {
 }
 
 #[test]
-fn operators_hold_as_they_should() {
+fn operators_evaluate_to_the_expected_results() {
     let table = [
         ("StringEquals", "aws:username", r#""alice""#, true),
         ("StringEquals", "aws:username", r#""Alice""#, false),
@@ -161,7 +161,7 @@ fn an_address_is_the_same_however_it_is_written() {
 }
 
 #[test]
-fn what_cannot_be_compared_is_refused() {
+fn invalid_operators_keys_and_values_are_refused() {
     for (operator, key, values) in [
         ("StringMatches", "aws:username", r#""x""#),
         ("stringequals", "aws:username", r#""x""#),
@@ -202,7 +202,7 @@ fn what_cannot_be_compared_is_refused() {
 }
 
 #[test]
-fn only_fixed_callers_and_addresses_narrow() {
+fn only_fixed_callers_and_addresses_count_as_restrictions() {
     for (operator, key, values, expected) in [
         ("IpAddress", "aws:SourceIp", r#""10.0.0.0/8""#, true),
         ("IpAddress", "aws:SourceIp", r#"["10.0.0.0/8", "0.0.0.0/1"]"#, false),

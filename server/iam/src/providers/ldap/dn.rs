@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_is_written_in_one_way() {
+    fn distinguished_names_have_one_canonical_form() {
         let same = [
             "uid=ann,ou=People,dc=x",
             "UID=ann , OU = People,DC=x",
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_name_is_none() {
+    fn invalid_distinguished_names_are_rejected() {
         for text in [
             "",
             "ann",
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn names_mean_the_same_when_written_again() {
+    fn distinguished_names_round_trip() {
         let seeds: &[&[u8]] =
             &[b"uid=ann,ou=People+l=here,dc=x", br"cn=a\, b\20 \c3\a9\ff ,dc=\#04"];
         run("distinguished names", |chance| {

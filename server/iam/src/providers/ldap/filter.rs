@@ -289,7 +289,7 @@ mod tests {
 
     /// A known class: a name that closes the filter and opens another one.
     #[test]
-    fn a_name_is_a_value_whatever_it_holds() {
+    fn a_user_name_cannot_inject_filter_syntax() {
         let filter = Filter::parse("(&(objectClass=person)(uid=%s))").expect("good");
         for name in ["*", "*)(uid=*", "ann)(|(uid=*", "\\2a", "%d", "\0", "é"] {
             let equals = |attribute: &str, value: &str| {
@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_filter_is_refused() {
+    fn malformed_or_too_deeply_nested_filters_are_refused() {
         for text in [
             "",
             "uid=%s",

@@ -86,7 +86,7 @@ fn knows(answer: Vec<u8>, password: &str) -> Option<bool> {
 }
 
 #[test]
-fn only_success_lets_somebody_in() {
+fn only_a_successful_bind_with_a_password_authenticates() {
     assert_eq!(knows(message(1, 0x61, 0), "word"), Some(true));
     // A known class: a directory that lets in who gives no password.
     assert_eq!(knows(message(1, 0x61, 0), ""), Some(false));
@@ -100,7 +100,7 @@ fn only_success_lets_somebody_in() {
 
 /// A known class: what stood behind the plain answer was believed as if it had come over TLS.
 #[test]
-fn nothing_plain_is_believed_once_tls_begins() {
+fn starttls_fails_if_it_is_refused_or_followed_by_plaintext() {
     let begins = |bytes| speaking(bytes).start_tls().now_or_never().expect("nothing waits").is_ok();
     assert!(begins(message(1, 0x78, 0)));
     assert!(!begins([message(1, 0x78, 0), message(2, 0x61, 0)].concat()));
@@ -147,7 +147,7 @@ fn responses_have_limits() {
 }
 
 #[test]
-fn spoiled_answers_let_nobody_in() {
+fn corrupted_responses_authenticate_only_with_a_success_code() {
     let refused = message(1, 0x61, 49);
     let found = [entry(1, b"uid=ann,dc=x"), page_end(1, b"next"), page_end(2, b"")].concat();
     run("answers of directories", |chance| {
@@ -163,7 +163,7 @@ fn spoiled_answers_let_nobody_in() {
 }
 
 #[test]
-fn what_cannot_be_meant_is_refused() {
+fn invalid_ldap_settings_are_refused() {
     let decide = |pairs: &[(&str, &str)]| {
         let usual = [
             ("SERVER_ADDR", "ldap.corp"),
@@ -200,7 +200,7 @@ fn what_cannot_be_meant_is_refused() {
 
 /// Whoever guesses waits, for each guess and for the others of the same name.
 #[test]
-fn guesses_take_their_time() {
+fn failed_sign_ins_are_delayed_and_do_not_reveal_whether_the_user_exists() {
     let simulation = Simulation::new(1);
     let runtime = simulation.group();
     let directory = super::testing::TestDirectory::default();

@@ -81,7 +81,7 @@ fn every_algorithm_verifies_what_its_keys_sign() {
 
 /// A token that was changed is good only where it still says the same.
 #[test]
-fn spoiled_tokens_let_nobody_in() {
+fn corrupted_tokens_are_rejected() {
     let ed = Ed25519KeyPair::generate().expect("a key");
     let x = BASE64.encode(ed.public_key().as_ref());
     let keys = keys(&json!({"kty": "OKP", "crv": "Ed25519", "x": x}));
@@ -108,7 +108,7 @@ const SETS: &[&[u8]] = &[
 
 /// Whatever a provider publishes: no key of it panics, or verifies nonsense.
 #[test]
-fn spoiled_keys_verify_nothing() {
+fn corrupted_key_sets_verify_no_forged_token() {
     let token = signed("RS256", |_| vec![1; 256]);
     run("keys", |chance| {
         let bytes = chance
@@ -123,7 +123,7 @@ fn spoiled_keys_verify_nothing() {
 }
 
 #[test]
-fn browsers_can_be_kept_out() {
+fn minio_browser_off_disables_browser_sign_in() {
     for (value, is_offered) in [("on", true), ("off", false)] {
         let environment = Environment::of(&[
             ("MINIO_IDENTITY_OPENID_CONFIG_URL", "https://idp/x"),
@@ -135,7 +135,7 @@ fn browsers_can_be_kept_out() {
 }
 
 #[test]
-fn what_cannot_be_meant_is_refused() {
+fn invalid_openid_settings_are_refused() {
     let decide = |pairs: &[(&str, &str)]| {
         let named: Vec<(String, &str)> = pairs
             .iter()

@@ -82,7 +82,7 @@ fn a_copy_of_an_object_with_one_part_keeps_the_checksum_of_that_part() {
 }
 
 #[test]
-fn a_lost_attribute_is_named_and_keeps_the_files_but_not_the_bytes_from_clients() {
+fn an_unconvertible_attribute_is_reported_and_its_files_are_kept_and_served() {
     run(async |mut test| {
         let long = "x".repeat(70_000);
         let cases = [

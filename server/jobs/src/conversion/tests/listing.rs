@@ -37,7 +37,7 @@ impl TakenOver {
 
 #[test]
 #[ignore = "slow"]
-fn deleted_keys_are_passed_only_once() {
+fn only_the_first_listing_scans_the_files_of_deleted_keys() {
     let layouts: [fn(usize) -> String; 3] =
         [|n| format!("m{n:03}"), |n| format!("m/{n:03}"), |n| format!("m{n:03}/key")];
     for (key, delimiter) in layouts.into_iter().flat_map(|key| [(key, None), (key, Some("/"))]) {
@@ -58,7 +58,7 @@ fn deleted_keys_are_passed_only_once() {
 
 #[test]
 #[ignore = "slow"]
-fn a_bucket_is_found_empty_without_a_look_at_all_that_was_deleted() {
+fn deleting_an_emptied_bucket_does_not_read_every_deleted_key() {
     run(async |mut test| {
         test.come_and_go(PLAIN, 1_510, |number| format!("key {number:04}")).await;
         let delete = async { test.store.buckets().delete(PLAIN).await.unwrap() };

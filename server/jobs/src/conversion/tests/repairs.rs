@@ -218,7 +218,7 @@ fn a_drive_that_missed_writes_and_deletes_keeps_no_file() {
 }
 
 #[test]
-fn doubtful_remains_keep_only_the_files_on_their_drives() {
+fn a_doubtful_version_keeps_files_only_on_the_drives_that_have_it() {
     run(async |mut test| {
         let half = Put { positions: Some(vec![0, 1]), parity: Some(1), ..Put::new(content(9_000)) };
         test.minio.put(VERSIONED, "key", &half.versioned());

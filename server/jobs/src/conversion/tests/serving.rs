@@ -237,7 +237,7 @@ fn an_upload_that_began_on_minio_is_continued_once() {
 }
 
 #[test]
-fn the_files_of_a_resumed_upload_outlast_the_day() {
+fn the_files_of_a_resumed_upload_are_kept_for_more_than_a_day() {
     run(async |mut test| {
         let id = test.minio.upload(PLAIN, "key", &Put::multipart(vec![(1, content(20_000))]));
         test.convert().await;

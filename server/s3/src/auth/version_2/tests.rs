@@ -47,7 +47,7 @@ fn signed_requests_pass() {
 }
 
 #[test]
-fn whatever_is_changed_is_noticed() {
+fn a_request_that_is_changed_after_signing_is_rejected() {
     let put = || {
         request("PUT", "/bucket/key?partNumber=1&uploadId=a")
             .with("content-type", "text/plain")
@@ -77,7 +77,7 @@ fn whatever_is_changed_is_noticed() {
 
 /// A known class: a link that reads an object was good for its tags, its policy or another version.
 #[test]
-fn no_parameter_makes_another_request_of_it() {
+fn an_added_parameter_cannot_change_the_meaning_of_a_signed_request() {
     let get = || request("GET", "/bucket/key");
     for signed in [get().sign_2(), get().presign_2(NOW_SECONDS)] {
         for parameter in [
@@ -126,7 +126,7 @@ fn an_unsigned_subresource_gets_an_error_with_a_remedy() {
 
 /// As boto3 signs it.
 #[test]
-fn attributes_are_signed_by_their_header() {
+fn get_object_attributes_is_signed_through_its_header() {
     let get = || request("GET", "/bucket/key").with("x-amz-object-attributes", "ETag");
     for signed in [get().sign_2(), get().presign_2(NOW_SECONDS)] {
         assert_eq!(code(&extended(&signed, "attributes")), None);
@@ -137,7 +137,7 @@ fn attributes_are_signed_by_their_header() {
 }
 
 #[test]
-fn a_signature_is_that_of_the_key_it_names() {
+fn a_signature_must_use_the_secret_of_the_access_key_it_names() {
     for (name, secret) in [(ACCESS, ALICE.1), (ALICE.0, SECRET), (ALICE.0, "")] {
         let get = || request("GET", "/bucket/key").by((name, secret));
         assert_eq!(code(&get().sign_2()), MISMATCH, "{name}");
@@ -179,7 +179,7 @@ fn clocks_may_differ_by_fifteen_minutes() {
 }
 
 #[test]
-fn links_end() {
+fn presigned_urls_expire_and_need_all_their_parameters() {
     let link = request("GET", "/bucket/key").presign_2(NOW_SECONDS + 60);
     assert_eq!(code_at(&link, NOW_MS + 60_000), None);
     assert_eq!(code_at(&link, NOW_MS + 60_001), Some(Code::AccessDenied));
@@ -199,7 +199,7 @@ fn links_end() {
 }
 
 #[test]
-fn nobody_signs_by_both_versions() {
+fn a_request_with_two_signatures_is_refused() {
     let both = request("GET", "/bucket/key").presign_2(NOW_SECONDS).presign("60");
     assert_eq!(code(&both), Some(Code::InvalidArgument));
     let both = request("GET", "/bucket/key").presign_2(NOW_SECONDS).sign_2();
@@ -207,7 +207,7 @@ fn nobody_signs_by_both_versions() {
 }
 
 #[test]
-fn it_can_be_turned_off() {
+fn signature_v2_can_be_turned_off() {
     let authenticator = Authenticator::new(Credentials::new(ACCESS, SECRET), users(), None, false);
     let get = || request("GET", "/bucket/key");
     for signed in [get().sign_2(), get().presign_2(NOW_SECONDS)] {

@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_are_answered_as_they_were_put() {
+    fn rules_are_returned_as_they_were_put() {
         let answered = |rule: &str| {
             let (rules, spellings) = parse(&document(rule)).unwrap();
             write(&rules, &spellings)
@@ -362,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn what_might_have_been_meant_more_narrowly_is_refused() {
+    fn ambiguous_or_invalid_filters_and_rules_are_refused() {
         for filter in [
             "logs/",
             "<prefix>a</prefix>",

@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_source_that_fails_is_the_cause() {
+    fn a_read_error_of_the_source_is_reported_as_the_cause() {
         let lost = basalt_store::Error::Unreadable { set: SetIndex(1), short_by: 1 };
         let pieces = VecDeque::from([Ok(Bytes::from_static(b"a")), Err(lost.clone())]);
         let mut copied = CopyStream::new(Some(Pieces(pieces)), Algorithm::Crc32, None);

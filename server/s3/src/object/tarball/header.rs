@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_are_octal_or_bytes() {
+    fn sizes_are_octal_or_base_256() {
         let size = |field: &[u8; 12]| {
             let mut header = tar_core::Header::new_ustar();
             header.as_ustar_mut().size = *field;
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn records_tell_what_does_not_fit() {
+    fn pax_records_give_name_size_and_metadata_or_are_refused() {
         let mut records = ExtendedHeader::default();
         let content = b"12 path=a\nb\n11 size=77\n13 mtime=1.5\n30 minio.metadata.X-Amz-Meta-A=";
         assert!(records.read(Kind::Records, content).is_err(), "the last one is cut off");

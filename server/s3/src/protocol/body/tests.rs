@@ -81,7 +81,7 @@ fn bad_digest<T>(name: &'static str, stated: &[u8], found: &[u8]) -> Result<T, S
 }
 
 #[test]
-fn a_plain_body_has_its_length() {
+fn a_plain_body_must_match_its_content_length() {
     assert_eq!(outcome(plain(), BODY), Ok(vec![crc64()]));
     assert_eq!(outcome(plain(), b"hello worl"), Err(SourceError::Incomplete));
     assert_eq!(outcome(plain(), b"hello worlds"), Err(SourceError::TooLong));
@@ -103,7 +103,7 @@ fn the_signed_hash_is_checked() {
 }
 
 #[test]
-fn a_delegated_hash_is_checked_in_place_of_an_own() {
+fn a_hash_computed_by_the_consumer_is_checked_against_the_signed_one() {
     let signed: [u8; 32] = Sha256::digest(BODY).into();
     let found = [7; 32];
     let mismatch = SourceError::PayloadHashMismatch { signed, found };
@@ -210,7 +210,7 @@ fn a_trailer_is_checked_and_kept() {
 }
 
 #[test]
-fn announcements_must_fit_the_payload_form() {
+fn trailer_and_length_headers_must_fit_the_payload_encoding() {
     assert_eq!(
         refused(plain().with("x-amz-trailer", "x-amz-checksum-crc32")),
         Code::InvalidRequest
@@ -224,7 +224,7 @@ fn announcements_must_fit_the_payload_form() {
 }
 
 #[test]
-fn the_decoded_length_holds() {
+fn the_decoded_content_length_is_enforced() {
     let of = |length: &str| chunked().with("x-amz-decoded-content-length", length);
     assert_eq!(outcome(of("10"), CHUNKED), Err(SourceError::TooLong));
     assert_eq!(outcome(of("12"), CHUNKED), Err(SourceError::TooShort));
@@ -234,7 +234,7 @@ fn the_decoded_length_holds() {
 }
 
 #[test]
-fn nothing_passes_without_its_end() {
+fn a_truncated_body_is_rejected() {
     for length in 0..CHUNKED.len() {
         let expected = expected(chunked(), ChecksumScope::BODY).expect("valid");
         let taken = take(expected, &mut Frames::of([&CHUNKED[..length]]));

@@ -158,7 +158,7 @@ fn every_split_decodes_to_the_same() {
 }
 
 #[test]
-fn the_declared_length_holds() {
+fn the_declared_length_is_enforced() {
     assert_eq!(run(Decoder::new(None, true, 10), [UNSIGNED]), Err(SourceError::TooLong));
     assert_eq!(run(Decoder::new(None, true, 12), [UNSIGNED]), Err(SourceError::TooShort));
     let huge = b"ffffffffffffffff\r\n";
@@ -166,7 +166,7 @@ fn the_declared_length_holds() {
 }
 
 #[test]
-fn what_is_malformed_is_refused() {
+fn malformed_chunks_and_trailers_are_refused() {
     let signature = "0".repeat(64);
     let bodies = [
         ("no size", "\r\n0\r\n\r\n".to_owned()),

@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn what_chooses_operation_and_answer_is_signed() {
+    fn subresources_and_response_overrides_are_signed() {
         let resource = |query: &str| {
             let mut out = Vec::new();
             let target = Target::parse("/b/k", Some(query)).expect("parses");

@@ -167,7 +167,7 @@ fn a_version_is_listed_read_tagged_and_removed_by_the_id_that_it_was_given() {
 }
 
 #[test]
-fn of_two_who_give_the_same_id_one_writes() {
+fn one_of_two_concurrent_puts_with_the_same_version_id_succeeds() {
     for seed in 0..8 {
         run(seed, async |store| {
             store.test_mailbox().way.set(Duration::from_millis(3));
@@ -180,7 +180,7 @@ fn of_two_who_give_the_same_id_one_writes() {
 }
 
 #[test]
-fn what_is_protected_outlasts_every_removal() {
+fn a_version_under_retention_or_legal_hold_survives_every_kind_of_delete() {
     let protections = [
         (HOLD, HELD),
         (retained(RetentionMode::Governance, 60), RETAINED),
@@ -236,7 +236,7 @@ fn what_is_protected_outlasts_every_removal() {
 }
 
 #[test]
-fn a_retention_is_shortened_only_in_governance_mode_and_by_who_may() {
+fn a_retention_is_shortened_only_in_governance_mode_and_with_a_bypass() {
     use RetentionMode::{Compliance, Governance};
     run(1, async |store| {
         let name = plain(store).await;
@@ -261,7 +261,7 @@ fn a_retention_is_shortened_only_in_governance_mode_and_by_who_may() {
 }
 
 #[test]
-fn of_a_hold_and_a_removal_that_meet_one_fails() {
+fn a_legal_hold_and_a_concurrent_delete_do_not_both_succeed() {
     for place in 0..3 {
         run(place, async move |store| {
             store.test_mailbox().way.set(Duration::from_millis(3));
@@ -293,7 +293,7 @@ fn of_a_hold_and_a_removal_that_meet_one_fails() {
 }
 
 #[test]
-fn what_is_transformed_is_not_served_and_keeps_its_annex() {
+fn a_transformed_version_is_not_served_and_keeps_its_record_extension() {
     for size in [5, 100_000] {
         run(1, async move |store| {
             let (transform, wrapped_key) = (Transform::Encrypted, Bytes::from_static(b"wrapped"));
@@ -334,7 +334,7 @@ fn what_is_transformed_is_not_served_and_keeps_its_annex() {
 }
 
 #[test]
-fn what_a_version_cannot_be_given_is_refused() {
+fn an_invalid_record_extension_is_refused() {
     run(1, async |store| {
         let long = RecordExtension {
             wrapped_key: vec![0; WRAPPED_KEY_BYTES_MAX + 1].into(),

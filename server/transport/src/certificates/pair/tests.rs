@@ -75,7 +75,7 @@ fn a_chain_is_put_in_order() {
 }
 
 #[test]
-fn what_cannot_be_used_says_why_and_what_to_do() {
+fn an_unusable_pair_is_reported_with_cause_and_remedy() {
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("one");
     let (own, key) = (made.cert.pem(), made.signing_key.serialize_pem());
     let old_form = "-----BEGIN RSA PRIVATE KEY-----\nProc-Type: 4,ENCRYPTED\n\

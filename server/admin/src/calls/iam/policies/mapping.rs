@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn one_holder_is_named_and_policies_are() {
+    fn a_request_must_name_policies_and_exactly_one_user_or_group() {
         let read = |body: &str| parse::<Wanted>(body.as_bytes()).and_then(Wanted::read);
         let expected = (Holder::User("u".to_owned()), names("p"));
         assert_eq!(read(r#"{"policies": ["p"], "user": "u"}"#), Ok(expected));

@@ -5,7 +5,7 @@ use super::*;
 const NOW_MS: u64 = 1_700_000_000_000;
 
 #[test]
-fn keys_end_within_a_year_or_never() {
+fn service_accounts_expire_within_a_year_or_never() {
     let ask = |text: &str| expires(Some(text), NOW_MS);
     for never in ["", "1970-01-01T00:00:00Z", "0001-01-01T00:00:00Z"] {
         assert_eq!(ask(never), Ok(None), "{never}");
@@ -26,7 +26,7 @@ fn keys_end_within_a_year_or_never() {
 }
 
 #[test]
-fn an_empty_policy_is_none_and_a_strange_one_refused() {
+fn an_empty_policy_means_no_policy_and_a_malformed_one_is_refused() {
     let ask = |text: &str| policy(Json::parse(text.as_bytes()).expect("JSON"));
     let of_terraform = r#"{"Version": "", "Statement": null}"#;
     for empty in ["null", "{}", of_terraform, r#"{"Version": "", "Statement": []}"#] {
@@ -54,7 +54,7 @@ fn an_omitted_field_is_distinguished_from_a_cleared_one() {
 
 /// Known classes: whoever may make keys made some of root's, and a bound key one without bounds.
 #[test]
-fn nobody_gets_more_by_a_key_than_it_has() {
+fn a_caller_cannot_escalate_privileges_through_a_service_account() {
     let verdict = &|_, _| Verdict::Allowed;
     let reach = |user: &str, is_root, is_bound, parent: &str| {
         let asking = AdminCaller {
@@ -77,7 +77,7 @@ fn nobody_gets_more_by_a_key_than_it_has() {
 }
 
 #[test]
-fn keys_are_made_where_none_are_given() {
+fn credentials_are_generated_if_none_are_given() {
     let wanted = |access_key: &str, secret_key: &str| {
         let (access_key, secret_key) = (access_key.to_owned(), secret_key.to_owned());
         AddServiceAccountRequest { access_key, secret_key, ..AddServiceAccountRequest::default() }
