@@ -43,7 +43,7 @@ impl SlotState {
         Self { slot, promised, accepted: None, certified: false, settled: false }
     }
 
-    /// The rule that is broken where this follows `before` in the same slot.
+    /// The invariant, if any, that the transition from `before` violates within this slot.
     fn violated_invariant(&self, before: &Self) -> Option<&'static str> {
         if self.promised < before.promised {
             return Some("the promised ballot decreased");
@@ -86,7 +86,7 @@ pub struct KeyState {
 pub struct MalformedKeyState(pub &'static str);
 
 impl KeyState {
-    /// Promises `ballot` in `slot`; answers what was accepted there.
+    /// Promises `ballot` in `slot`. Returns the ballot and record accepted there, if any.
     pub fn prepare(
         &mut self,
         slot: Slot,
@@ -124,8 +124,8 @@ impl KeyState {
         if let Some((accepted, held)) = &state.accepted
             && *accepted == ballot
         {
-            // One ballot has one record: at ballot 0 the first that came wins the drive, and a
-            // classic one has one proposer, which proposes one record.
+            // Each ballot has one record: at ballot 0 the drive accepts the first to arrive, and a
+            // classic ballot has one proposer, which proposes one record.
             return if held == record { Ok(()) } else { Err(Refusal::Taken) };
         }
         assert!(state.accepted_ballot() < Some(ballot), "only a higher ballot replaces a record");
@@ -188,7 +188,7 @@ impl KeyState {
         settled.map(|state| state.settled = false).count() > 0
     }
 
-    /// Forgets what was accepted in `slot` below `ballot`. See `Request::Abandon`.
+    /// Drops a record accepted in `slot` below `ballot`. See `Request::Abandon`.
     pub fn abandon(&mut self, slot: Slot, ballot: Ballot) -> bool {
         let found = self.slots.iter_mut().find(|state| state.slot == slot && !state.certified);
         let Some(state) = found.filter(|state| state.promised >= ballot) else { return false };
@@ -273,7 +273,7 @@ impl KeyState {
         }
     }
 
-    /// What no state of a key is, whatever came before it.
+    /// The invariant, if any, that this state violates regardless of the previous state.
     fn flaw(&self) -> Option<&'static str> {
         let head = self.certified().map(|head| head.slot);
         let below = || self.slots.iter().filter(move |state| head > Some(state.slot));
@@ -298,14 +298,14 @@ impl KeyState {
         }
     }
 
-    /// Whether nothing is left to do for this key: everything held is settled. A promise that nothing
-    /// followed is no work.
+    /// Whether the key needs no further work: every record held is settled. A promise that no
+    /// accept followed does not count.
     #[inline]
     pub fn is_settled(&self) -> bool {
         self.slots.iter().filter(|state| state.accepted.is_some()).all(|state| state.settled)
     }
 
-    /// Whether nothing is left to do for this key, and no listing shows it.
+    /// Whether the key needs no further work, and no listing shows it.
     pub fn is_purgeable(&self) -> bool {
         let is_pending = self.records().any(Record::is_pending);
         self.is_settled() && !self.may_be_live(true, true) && !is_pending
@@ -316,8 +316,8 @@ impl KeyState {
         self.slots.iter().filter_map(|state| state.accepted.as_ref().map(|(_, record)| record))
     }
 
-    /// Whether [`Self::accept`] could add `record` to what is held: not in a slot that was passed, nor
-    /// where it was accepted at this ballot.
+    /// Whether [`Self::accept`] could store `record` as a new record. It cannot if the head has
+    /// reached the slot, or if the record was already accepted at this ballot.
     pub fn may_add(&self, slot: Slot, ballot: Ballot, record: &Record) -> bool {
         let passed = self.certified().is_some_and(|head| head.slot >= slot);
         let held = |state: &SlotState| {
@@ -356,8 +356,9 @@ impl KeyState {
         self.slots.iter().any(|state| state.certified && state.holds(certificate))
     }
 
-    /// Learns from the proof that comes with a request for `slot`: its predecessor is decided, or the
-    /// key is absent and `slot` is a first one. A log that has ended may go on in the first slot of a later generation.
+    /// Applies the certificate that comes with a request for `slot`. It proves that the previous
+    /// slot is decided; without one, the key is absent and `slot` must be a first slot. A log that
+    /// has ended may continue in the first slot of a later generation.
     fn take_base(&mut self, slot: Slot, base: Option<Certificate>) -> Result<(), Refusal> {
         let Some(base) = base else {
             return if slot == Slot::first(slot.generation) {
@@ -376,8 +377,8 @@ impl KeyState {
         Ok(())
     }
 
-    /// Refuses what is for a slot that was decided: names the record decided there, where it is still
-    /// here, else the head.
+    /// Refuses a request for a slot that is already decided. The refusal carries that slot's record
+    /// if the drive still has it, and otherwise the head.
     fn refuse_passed(&self, slot: Slot) -> Result<(), Refusal> {
         let Some((head, record)) = self.head().filter(|(head, _)| *head >= slot) else {
             return Ok(());
@@ -399,7 +400,7 @@ impl KeyState {
         &mut self.slots[at]
     }
 
-    /// Drops what the head makes irrelevant.
+    /// Drops the slots that the head has made obsolete.
     fn trim(&mut self) {
         let Some(head) = self.certified().filter(|_| self.slots.len() > 1) else { return };
         let (head, settled, lost) = (head.slot, head.settled, head.record().kind() == Kind::Lost);

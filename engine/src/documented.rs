@@ -56,7 +56,7 @@ fn documented(name: &str, length: usize) -> Vec<u8> {
     bytes
 }
 
-/// Compares an example with what is written, and returns the bytes of the page.
+/// Compares a documented example with the encoder's output, and returns the documented bytes.
 fn check(name: &str, written: &[u8]) -> Bytes {
     let lines = written.chunks(16).zip((0..).step_by(16));
     let lines = lines.filter(|(line, place)| *place == 0 || line.iter().any(|byte| *byte != 0));
@@ -74,7 +74,7 @@ fn check(name: &str, written: &[u8]) -> Bytes {
     documented.into()
 }
 
-/// Compares what the page says of a stored number, as `1 data, 2 tombstone`, with the names in the code.
+/// Compares the documented values of a stored number, such as `1 data, 2 tombstone`, with the names in the code.
 fn check_numbers<T: Debug>(of: &str, last: u8, named: impl Fn(u8) -> Option<T>) {
     let names = (0..=last).filter_map(|number| {
         Some(format!("{number} {}", format!("{:?}", named(number)?).to_lowercase()))

@@ -63,7 +63,7 @@ pub use references::marks_relocated;
 pub use rows::{Payload, PayloadLocation, StoredPayload};
 
 struct KeyEntry {
-    /// Empty where the key is not there.
+    /// Empty if the key is absent.
     state: KeyState,
     /// The last mutation of the state that a reply has to wait for.
     mutation: u64,
@@ -72,7 +72,7 @@ struct KeyEntry {
 }
 
 impl KeyEntry {
-    /// A durable state that the tree has.
+    /// An entry for a durable state that was loaded from the tree.
     fn stored(state: KeyState) -> Self {
         Self { state, mutation: 0, outdated_rows: None }
     }
@@ -81,7 +81,7 @@ impl KeyEntry {
 /// Payloads that a change removed from the index and whose space must be freed.
 pub type FreedPayloads = Vec<(PayloadId, StoredPayload)>;
 
-/// What a change of a key did.
+/// The result of changing a key.
 pub struct KeyUpdate<T> {
     pub result: T,
     pub changed: bool,
@@ -106,7 +106,7 @@ pub struct Index {
     set: SetIndex,
     position: u8,
     regions: Regions,
-    /// Rows are set here alone; others write and merge its runs, and read its pages.
+    /// Only the index sets rows. Other modules write and merge the tree's runs, and read its pages.
     pub tree: Tree,
     pub counts: Counts,
     /// `None` until the first request for changes.
@@ -119,15 +119,15 @@ pub struct Index {
     /// Payloads whose only place is the journal, with the mutations that put them there; and their bytes.
     in_journal: BTreeMap<PayloadId, JournaledShard>,
     in_journal_bytes: u64,
-    /// Payloads that are here and were found to be wrong: kept, but as good as missing. A restart
-    /// forgets them.
+    /// Stored payloads that were found corrupt. They are kept, but treated as missing. A restart
+    /// clears this set.
     marked_corrupt: BTreeSet<PayloadId>,
     memory_limit: u64,
-    /// The part of it that the table of read copies takes.
+    /// The part of `memory_limit` that the table of read copies uses.
     read_copy_memory: u64,
-    /// Whether nothing was beyond that when room was last made, and nothing was kept since.
+    /// Whether the last eviction got within `memory_limit`, and no entry has been cached since.
     is_within_limit: bool,
-    /// Room for the value of a row.
+    /// A scratch buffer for the value of a row.
     value: Vec<u8>,
 }
 
@@ -178,7 +178,7 @@ impl Index {
         entry.mutation = entry.mutation.max(mutation);
     }
 
-    /// Changes the state of `key` and everything that follows from it.
+    /// Changes the state of `key` and updates all derived data.
     pub fn update<T>(
         &mut self,
         key: &Key,
@@ -217,8 +217,8 @@ impl Index {
         }
         let before = names(old, self.set, self.position);
         let after = names(&state, self.set, self.position);
-        // A completion may have chosen a part that is overwritten after that: whether anything needs
-        // its payload is for the layer above to say.
+        // A multipart completion may have chosen a part that was overwritten afterwards, so the
+        // layer above decides whether the part's payload is still needed.
         let superseding = superseding(old, &state).filter(|_| key.space() != Keyspace::Parts);
         self.set_key(key, state);
         let mut added: SmallVec<PayloadId, 2> =
@@ -245,7 +245,7 @@ impl Index {
         }
     }
 
-    /// Changes what is known of `payload` and everything that follows from it.
+    /// Changes the entry of `payload` and updates all derived data.
     fn change_payload<T>(
         &mut self,
         payload: PayloadId,
@@ -296,7 +296,7 @@ impl Index {
         self.keep_payload(payload, entry);
     }
 
-    /// One record of `key` less names `payload`. Gives it out where that frees it.
+    /// Removes one of `key`'s references to `payload`. Returns the stored payload if that frees it.
     fn unname(&mut self, payload: PayloadId, key: &Key, decided: bool) -> Option<StoredPayload> {
         self.change_payload(payload, |entry| {
             let name = entry.names.iter().position(|name| name == key).expect("it was named");
@@ -317,7 +317,7 @@ impl Index {
             .is_some_and(|entry| marks_relocated(&entry.state, origin.operation))
     }
 
-    /// `payload` was relocated, as a key says that need not be cached.
+    /// Records that `payload` was relocated, so that the key which shows this need not stay cached.
     pub fn note_relocated(&mut self, payload: PayloadId) {
         if !self.payload(payload).is_relocated {
             self.change_payload(payload, |entry| entry.is_relocated = true);
@@ -360,7 +360,7 @@ impl Index {
         self.change_payload(payload, |entry| entry.held.replace(held))
     }
 
-    /// Gives up `payload`, which no record may name (I13).
+    /// Frees `payload`, which no record may reference (I13).
     pub fn free(&mut self, payload: PayloadId) -> Option<StoredPayload> {
         assert!(!self.is_named(payload), "payload {payload} is to be freed, and a record names it");
         self.change_payload(payload, |entry| entry.held.take())
@@ -434,8 +434,8 @@ impl Index {
         (digest, wait_for.get())
     }
 
-    /// Whether every shard that `record` asks of this drive is here; raises `wait_for` to the
-    /// mutations that put them here.
+    /// Whether this drive stores every shard that `record` assigns to it. Raises `wait_for` to the
+    /// mutations that stored them.
     pub fn has_shards(&self, record: &Record, wait_for: &Cell<u64>) -> bool {
         self.has_each_payload(record, |payload| self.has_shard(payload, wait_for))
     }
@@ -463,13 +463,13 @@ impl Index {
     pub fn in_journal(&self) -> &BTreeMap<PayloadId, JournaledShard> {
         &self.in_journal
     }
-    /// Bytes that are read to verify every payload that is here, about.
+    /// The approximate number of bytes read to verify every stored payload.
     pub fn payload_bytes(&self) -> u64 {
         let in_journal = self.in_journal_bytes.max((self.in_journal.len() * BLOCK_BYTES) as u64);
         self.counts.totals().stored_bytes + in_journal
     }
 
-    /// Sets aside all that has changed, for a checkpoint: with the runs it is the index of this very moment.
+    /// Freezes all changes for a checkpoint. Together with the runs, they are the index as of this call.
     pub fn freeze(&mut self) -> Rc<Memtable> {
         self.is_within_limit = false;
         self.write_deferred_rows();

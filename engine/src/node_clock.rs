@@ -82,7 +82,7 @@ struct State {
     /// The [`Clients`] value of the latest writer, which overrides that.
     writer: AtomicU8,
     is_outvoted: AtomicBool,
-    /// No peer's clock has agreed with the expected time, which is thus only that of the start.
+    /// Whether no peer's clock has agreed with the expected time, which then derives only from the time at startup.
     is_unwitnessed: AtomicBool,
 }
 

@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 
 use crate::error::{Error, Result};
 
-/// A waker is not kept twice among the last so many: a task may begin to wait again and again.
+/// A new waker is compared with this many recent ones to avoid duplicates: a task may wait repeatedly.
 const COMPARED: usize = 64;
 
 #[derive(Default)]
@@ -19,7 +19,7 @@ pub struct Progress(RefCell<State>);
 struct State {
     reached: u64,
     failure: Option<Error>,
-    /// By the number that they wait for: there may be very many.
+    /// The wakers, indexed by the number that they wait for, because there may be very many.
     waiting: BTreeMap<u64, SmallVec<Waker, 1>>,
 }
 
@@ -33,7 +33,7 @@ impl Progress {
         self.0.borrow().failure.clone()
     }
 
-    /// Fails where [`Self::fail`] was called.
+    /// Fails if [`Self::fail`] was called.
     #[inline]
     pub fn check(&self) -> Result<()> {
         self.0.borrow().failure.as_ref().map_or(Ok(()), |error| Err(error.clone()))
@@ -54,7 +54,7 @@ impl Progress {
         }
     }
 
-    /// The first failure stays.
+    /// Fails the counter permanently. Only the first error is kept.
     pub fn fail(&self, error: Error) {
         let mut state = self.0.borrow_mut();
         state.failure.get_or_insert(error);
@@ -63,8 +63,8 @@ impl Progress {
         woken.into_values().flatten().for_each(Waker::wake);
     }
 
-    /// Resolves when the number reaches `wanted`, or with the failure. A failure hides even what
-    /// was reached before it: a fenced drive answers nothing.
+    /// Resolves when the counter reaches `wanted`, or with the failure. After a failure, even waits
+    /// for numbers already reached fail: a fenced drive answers no request.
     pub async fn wait(&self, wanted: u64) -> Result<()> {
         let mut kept_at = usize::MAX;
         poll_fn(move |task| {

@@ -37,7 +37,7 @@ pub const COPY_BYTES_MAX: u64 = 8 * 1024;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum Kind {
-    /// An object version, or a system value that stands in the metadata.
+    /// An object version, or a system value that is stored in the metadata.
     Data = 1,
     /// The key is deleted.
     Tombstone = 2,
@@ -50,8 +50,8 @@ pub enum Kind {
     Marker = 5,
     /// The version before is removed; the metadata names the one that is current now.
     Removed = 6,
-    /// The seal of a log that goes on in another set: it has the payloads of the record before, which
-    /// stay here until they are moved, too.
+    /// A forwarding record, which ends a log that continues in another set. It lists the previous
+    /// record's payloads, which stay here until they are moved too.
     Moved = 7,
 }
 
@@ -83,13 +83,13 @@ impl Kind {
 /// A record's versioning information.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Lineage {
-    /// It is the null version: it was written while none got an id.
+    /// Whether this is the null version: it was written while versions got no ids.
     pub is_null: bool,
-    /// The record of the slot before is a version that is kept, in a key of its own.
+    /// Whether the previous slot's record is kept as a noncurrent version, under its own version key.
     pub keeps_predecessor: bool,
     /// The slot in which the version was first decided, if this record revises it.
     pub origin: Option<Slot>,
-    /// This version or one before it has a [`ExternalVersionId`], which does not tell its slot.
+    /// Whether this version or an earlier one has an [`ExternalVersionId`], which does not encode its slot.
     pub has_external_ids: bool,
 }
 
@@ -178,7 +178,7 @@ pub struct Fields {
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Record(Bytes);
 
-/// The bytes are not a record: what is wrong with them.
+/// The reason why bytes are not a valid record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("malformed record: {0}")]
 pub struct Malformed(pub &'static str);
@@ -351,8 +351,8 @@ impl Record {
     pub fn payload_count(&self) -> usize {
         usize::from(read_u16(&self.0, 76))
     }
-    /// Whether the record is worth nothing without its payloads. One that says that they are lost, or belong to
-    /// another key, asks for none.
+    /// Whether the record is unusable without its payloads. False if it marks them as lost or as
+    /// belonging to another key.
     #[inline]
     pub fn needs_payload(&self) -> bool {
         self.payload_count() > 0 && !matches!(self.kind(), Kind::Lost | Kind::Relocated)
@@ -461,12 +461,12 @@ fn bytes_max(kind: u8) -> usize {
     }
 }
 
-/// The lowest version of the encoding that has these bytes of the header.
+/// The lowest encoding version that can represent these header bytes.
 fn format_of(lineage: u8, extension: [u8; 3]) -> u8 {
     if lineage & LINEAGE_EXTERNAL_IDS == 0 && extension == [0; 3] { 1 } else { 2 }
 }
 
-/// Where the metadata stands in an encoded record, as its header says.
+/// The byte range of the metadata in an encoded record, according to its header.
 fn metadata_range(record: &[u8]) -> std::ops::Range<usize> {
     let start = payloads_start(record)
         + usize::from(read_u16(record, 76)) * PAYLOAD_BYTES

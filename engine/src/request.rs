@@ -53,7 +53,7 @@ impl SmallShard {
 #[derive(Clone, Debug)]
 pub enum Request {
     // The slot protocol.
-    /// What this drive knows of a key. With `payload`, a co-staged payload comes along if the
+    /// Requests this drive's state of a key. With `payload`, a co-staged payload is attached if the
     /// drive holds a copy.
     Digest {
         key: Key,
@@ -116,8 +116,8 @@ pub enum Request {
         key: Key,
         certificate: Certificate,
     },
-    /// Forget what was accepted in `slot` below `ballot`: every drive of the set promised `ballot`
-    /// and none can have seen it decided.
+    /// Drops a record accepted in `slot` below `ballot`: every drive of the set promised `ballot`
+    /// and none can have seen the record decided.
     Abandon {
         epoch: Epoch,
         key: Key,
@@ -126,8 +126,8 @@ pub enum Request {
     },
 
     // Payload.
-    /// Reserves room for a shard of `length_blocks` data blocks. What was staged of it before and is
-    /// not sealed is forgotten.
+    /// Reserves space for a shard of `length_blocks` data blocks. An earlier, unsealed staging of
+    /// the shard is discarded.
     StageOpen {
         payload: PayloadId,
         key: Key,
@@ -157,7 +157,7 @@ pub enum Request {
         operation: OperationId,
         buffer: SharedBuffer,
     },
-    /// A whole shard that rides in the journal; durable when answered.
+    /// A whole shard that is stored in the journal; durable when answered.
     StageSmall {
         payload: PayloadId,
         key: Key,
@@ -206,10 +206,10 @@ pub enum Request {
     Keep {
         payloads: Vec<PayloadId>,
     },
-    /// The shard was read and is wrong or unreadable, all of it or a part. It counts as missing from now
-    /// on, so that repair rebuilds it, and is kept until then: what is sound of it may be needed for that.
-    /// `key` is what was read: its record names the payload, or a manifest of it lists the payload, which
-    /// the drive cannot know. It is no longer settled.
+    /// Reports that all or part of the shard is corrupt or unreadable. It counts as missing from
+    /// now on, so that healing rebuilds it, and is kept until then because healing may need its
+    /// intact parts. `key` is the key that was read: its record references the payload, or its
+    /// manifest lists the payload, which the drive cannot know. The key is no longer settled.
     DoubtShard {
         payload: PayloadId,
         key: Key,
@@ -217,8 +217,8 @@ pub enum Request {
 
     // Scans. Each examines a bounded number of keys and returns a continuation point.
     List(ListRequest),
-    /// Only the fingerprint of what `List` would answer, for drives that probably say the same as
-    /// another one.
+    /// Only the fingerprint of the reply to `List`, for drives that probably return the same page
+    /// as another drive.
     Fingerprint(ListRequest),
     /// Every key from `after` on, tombstones included.
     Scan {
@@ -269,7 +269,7 @@ pub enum Request {
         map: SetMap,
     },
     Status,
-    /// How much the buckets behind `after` have.
+    /// The usage of the buckets after `after`.
     Usage {
         after: Option<Incarnation>,
         limit: u32,
@@ -280,18 +280,19 @@ pub enum Request {
         after: Option<Key>,
         limit: u32,
     },
-    /// Keys of which nothing is left here but a settled end or a promise, durably. Answered like `Unsettled`.
+    /// Purgeable keys: this drive durably holds only a promise or a settled record that ends the
+    /// log. Answered like `Unsettled`.
     Spent {
         epoch: Epoch,
         after: Option<Key>,
         limit: u32,
     },
-    /// Forget each of these keys that is spent, and has no slot above the one named. Durable when answered.
+    /// Removes each of these keys that is purgeable and has no slot above the given one. Durable when answered.
     Purge {
         epoch: Epoch,
         keys: Vec<(Key, Slot)>,
     },
-    /// The incarnations behind `after` that are closed here.
+    /// The incarnations after `after` that are closed on this drive.
     Closed {
         after: Option<Incarnation>,
         limit: u32,
@@ -350,7 +351,7 @@ pub struct ListRequest {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ListAfter {
     Key(Key),
-    /// Everything that starts with this is passed over.
+    /// Skips every key with this prefix.
     Prefix(Key),
 }
 
@@ -363,7 +364,7 @@ pub struct SlotDigest {
     pub accepted: Option<(Ballot, Record)>,
     pub certified: bool,
     pub settled: bool,
-    /// Whether every shard that the record asks of this drive is durable here.
+    /// Whether every shard that the record assigns to this drive is durable here.
     pub has_shards: bool,
 }
 
@@ -404,9 +405,9 @@ pub enum Refusal {
     Taken,
     /// This slot or a later one is decided: the highest that this drive knows.
     Passed(Slot, Record),
-    /// The base does not fit what this drive knows of the key.
+    /// The base is inconsistent with this drive's state of the key.
     BaseUnknown,
-    /// The request is of an older epoch than this drive's map, which comes along.
+    /// The request has an older epoch than this drive's map, which is attached.
     OldEpoch(Box<SetMap>),
     /// The request is of a newer epoch than this drive's map.
     NewEpoch(Epoch),
@@ -559,7 +560,7 @@ pub struct Orphan {
     pub predates_restart: bool,
     /// Whether it is whole and durable; otherwise it is still being written.
     pub sealed: bool,
-    /// While it is being written: for how long nothing came.
+    /// While it is being written: the time since its writer was last active.
     pub idle: Duration,
 }
 
@@ -567,8 +568,8 @@ pub struct Orphan {
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct SetMap {
     pub epoch: Epoch,
-    /// 0 while a node may be of a release that knows no generations: nothing is sent or stored then that such a
-    /// node would not understand. It never goes back; [`crate::generation`] has its rules.
+    /// 0 while a node may run a release without generations, during which nothing is sent or stored
+    /// that such a node would not understand. It never decreases; [`crate::generation`] has its rules.
     pub generation: u32,
     pub drives: Vec<Member>,
 }
@@ -620,7 +621,7 @@ pub struct DriveStatus {
     pub payload_bytes: u64,
     /// The part of `payload_bytes` that the current scrub pass has read.
     pub scrubbed_bytes: u64,
-    /// Shards that the scrub found to be wrong since the drive was opened.
+    /// The number of corrupt shards that the scrub has found since the drive was opened.
     pub corrupt: u64,
     /// Pages of the index that cannot be read. The drive fails the requests that need one, and serves all others.
     pub unreadable_pages: u64,

@@ -64,7 +64,8 @@ pub trait Clock {
         Timeout { work, sleep: self.sleep(limit) }
     }
 
-    /// Resolves when the core has nothing else to do, or soon all the same. Where work takes no time, that is at once.
+    /// Resolves when the core has nothing else to do, or after a short time at the latest. Where
+    /// work takes no time, it resolves at once.
     fn idle_point(&self) -> impl Future<Output = ()> {
         std::future::ready(())
     }
@@ -113,7 +114,7 @@ impl<T: Clock + Random + Spawn + SpawnBlocking + Clone + 'static> Runtime for T 
 /// When a write counts as complete.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum WriteSync {
-    /// When the device has it; durable after the next [`Storage::flush`] that begins later.
+    /// When the device has received it; durable after the next [`Storage::flush`] that begins later.
     Cached,
     /// When it is durable by itself (a FUA write). Says nothing about earlier writes.
     Durable,
@@ -151,7 +152,8 @@ pub trait Storage: 'static {
         false
     }
 
-    /// Fills `buffer` from the blocks at `at`. The content is undefined after an error, and blocks behind the end are one.
+    /// Fills `buffer` from the blocks at `at`. The content is undefined after an error. Reading
+    /// past the end is an error.
     fn read(&self, at: BlockIndex, buffer: Buffer) -> impl Future<Output = (Buffer, Result<()>)>;
 
     /// Writes all of `buffer` to the blocks at `at`.
@@ -199,8 +201,8 @@ pub trait Storage: 'static {
         None
     }
 
-    /// Whether what the operator sees at the drive's place is still this storage: fails when the
-    /// directory was renamed, deleted or replaced.
+    /// Checks that the drive's path still leads to this storage: fails when the directory was
+    /// renamed, deleted or replaced.
     fn probe(&self) -> impl Future<Output = Result<()>>;
 
     /// Abandons the storage: new and queued operations fail and release their buffers. Operations

@@ -7,7 +7,7 @@ use crate::error::Result;
 use crate::format::Extent;
 use crate::units::{BlockCount, BlockIndex, Key, PayloadId};
 
-/// A drive ends a snapshot that nobody has asked about for this long.
+/// A drive ends a snapshot that has had no request for this long.
 pub const LEASE: Duration = Duration::from_secs(20);
 /// The most that one [`Step::Read`] may ask for.
 pub const READ_BLOCKS_MAX: BlockCount = BlockCount(8 << 20 >> 12);
@@ -52,7 +52,7 @@ pub enum Answer {
 
 #[derive(Clone, Default, Debug)]
 pub struct Verification {
-    /// Of the intact shards so far.
+    /// The bytes of the intact shards verified so far.
     pub bytes: u64,
     /// Once it has ended: the damaged shards, each with the key under which it was staged.
     pub outcome: Option<Result<Vec<(PayloadId, Key)>>>,

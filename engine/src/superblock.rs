@@ -34,11 +34,11 @@ pub const REGION_END: BlockIndex = BlockIndex(256);
 pub const MAGIC: &[u8; 8] = b"BsltSupr";
 const MAP_AT: usize = 176;
 const LENGTH: usize = MAP_AT + map_bytes(SET_DRIVES_MAX);
-/// Of the map. Zeros stand there on drives of releases that know no generations.
+/// The offset of the map's generation. Releases without generations write zeros there.
 const GENERATION_AT: usize = LENGTH.next_multiple_of(4);
-/// The present one and the former one; zeros where there is none.
+/// The offsets of the current and the previous drive key. An absent key is stored as zeros.
 const DRIVE_KEYS_AT: [usize; 2] = [GENERATION_AT + 4, GENERATION_AT + 4 + DRIVE_KEY_BYTES];
-/// Of [`Files`]. Releases that do not know these fields ignore them, and write zeros.
+/// The offsets of the fields of [`Files`]. Releases that do not know these fields ignore them, and write zeros.
 const LENGTH_AT: usize = 1024;
 const TRUNCATED_AT: usize = LENGTH_AT + 8;
 /// The first frame of the manifest's second copy; ignored likewise.
@@ -109,7 +109,7 @@ fn holds_its_runs(stored: &StoredLocation) -> bool {
         && before_last.iter().all(|extent| extent.length.0.is_multiple_of(RUN_BLOCKS + 1))
 }
 
-/// What a drive records of its data files, or of its device.
+/// The facts that a drive records about its data files, or its device.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Files {
     /// The drive has further data files, or is about to get the first of them.
@@ -118,15 +118,15 @@ pub struct Files {
     pub level: FeatureLevel,
     /// Length of the storage at the last checkpoint; 0 where it is not recorded.
     pub length: BlockCount,
-    /// The storage was found to end here, and not all that it lost is healed yet.
+    /// The block at which the storage was found truncated, while some of the lost data is not healed yet.
     pub truncated_at: Option<BlockIndex>,
     /// The drive has no peers, so its metadata survives a bad block by itself.
     pub has_redundant_metadata: bool,
     /// The last checkpoint was written when the drive was closed. Release 0.4.0 records that only with
     /// redundant metadata.
     pub was_closed: bool,
-    /// The [`Storage::instance`](crate::seam::Storage::instance) that the drive was last known to be
-    /// whole in; 0 where it is not recorded.
+    /// The [`Storage::instance`](crate::seam::Storage::instance) in which the drive was last known
+    /// to be intact; 0 if it is not recorded.
     pub instance: u64,
 }
 
@@ -161,13 +161,13 @@ pub struct ManifestLocation {
     pub body_crc: u64,
 }
 
-/// How many sets the deployment has, as a drive knows it. It only grows, by pools that are added. Zeros:
-/// the drive was formatted before this was kept, and not opened since.
+/// The number of sets in the deployment, as a drive knows it. It only grows, when pools are added.
+/// It is zero if the drive was formatted before the count was stored, and has not been opened since.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct SetCount {
-    /// By the first start; the sets behind these were added later.
+    /// The sets created at the first start. Sets with higher indexes were added later.
     pub founded: u16,
-    /// With those that were added.
+    /// All sets, including those added later.
     pub formed: u16,
     /// The counts include the sets of these pools.
     pub removed: RemovedPools,
@@ -185,7 +185,7 @@ impl SetCount {
         Self { founded, formed, ..Self::default() }
     }
 
-    /// For the format of the sets with these first maps, which are the last of `formed`.
+    /// The count with which to format new sets, whose first maps are `maps`. They are the last of `formed`.
     pub fn with_new_sets(founded: u16, formed: u16, maps: &[SetMap]) -> Self {
         let drive = maps.last().and_then(|map| map.drives.first()).filter(|_| formed > founded);
         Self {
@@ -197,7 +197,7 @@ impl SetCount {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Superblock {
-    /// Of the checkpoint.
+    /// The format of the checkpoint.
     pub format: u16,
     /// Counts the updates of the superblock.
     pub sequence: u64,
@@ -216,10 +216,10 @@ pub struct Superblock {
     pub salt: u64,
     pub drive_keys: DriveKeys,
     pub regions: Regions,
-    /// Starts of the process that the root covers.
+    /// The number of process starts that the root covers.
     pub life: u64,
     pub root: Root,
-    /// Where the scrub goes on: the upper half of a payload's id.
+    /// The position at which the scrub resumes: the upper half of a payload's id.
     pub scrub_at: u64,
     pub files: Files,
     pub map: SetMap,

@@ -21,7 +21,7 @@ pub struct Superseded {
     others: VecDeque<(Key, Slot, Record)>,
 }
 
-/// What a drive knew to be decided before a change of the key, and whether it was contended.
+/// The records that a drive knew to be decided before a key changed, each with whether its slot was contended.
 pub type DecidedRecords = SmallVec<(Slot, Record, bool), 2>;
 
 pub fn before(state: &KeyState) -> DecidedRecords {
@@ -33,7 +33,7 @@ pub fn before(state: &KeyState) -> DecidedRecords {
 }
 
 impl Superseded {
-    /// Remembers the records that went with a change.
+    /// Remembers the records that a change removed.
     pub fn note(&mut self, key: &Key, before: DecidedRecords, now: Option<&KeyState>) {
         for (slot, record, was_contended) in before {
             if now.is_none_or(|now| now.held().all(|(held, ..)| held != slot)) {
@@ -66,7 +66,7 @@ impl Superseded {
         history.push_back((key, slot, record));
     }
 
-    /// What was decided in `slot` of `key`.
+    /// The record decided in `slot` of `key`, if it is still remembered.
     fn find(&self, key: &Key, slot: Slot) -> Option<&Record> {
         let mut all = self.others.iter().chain(&self.contended).rev();
         let found = all.find(|(known, at, _)| *at == slot && known == key);

@@ -59,7 +59,7 @@ pub enum Table {
     /// The states of all other keys.
     Spent = 1,
     Payloads = 2,
-    /// Which payloads stand in which segment.
+    /// The payloads in each segment.
     Places = 3,
     Unsettled = 4,
     Pending = 5,
@@ -94,7 +94,7 @@ impl Table {
     }
 }
 
-/// Whether rows of this table are asked for one by one. The others are only gone through, and no filter knows them.
+/// Whether the subject's table serves point lookups. The other tables are only scanned, and filters omit them.
 fn is_sought(subject: &[u8]) -> bool {
     subject[0] <= Table::Payloads as u8
 }
@@ -103,7 +103,7 @@ fn is_sought(subject: &[u8]) -> bool {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Row<'a> {
     pub subject: &'a [u8],
-    /// `None`: it is gone.
+    /// `None` if the row is deleted.
     pub value: Option<&'a [u8]>,
     pub shadows: bool,
 }
@@ -113,7 +113,7 @@ impl<'a> Row<'a> {
         &self.subject[1..]
     }
 
-    /// What it adds to the number of subjects that have a value.
+    /// The row's contribution to the number of subjects that have a value.
     fn balance(&self) -> i64 {
         i64::from(self.value.is_some()) - i64::from(self.shadows)
     }
@@ -123,7 +123,7 @@ impl<'a> Row<'a> {
 #[derive(Debug)]
 pub enum TreeLookupError {
     Page(MissingPage),
-    /// Something has passed its checksum and makes no sense.
+    /// Data passed its checksum but cannot be decoded.
     Sense(MalformedEntry),
 }
 
@@ -143,14 +143,14 @@ impl From<MalformedEntry> for TreeLookupError {
 }
 
 pub struct Tree {
-    /// Of the drive: it binds pages, and keeps clients from choosing names that filters cannot tell apart.
+    /// The drive's salt. It binds pages to the drive, and keeps clients from choosing names that collide in filters.
     salt: u64,
     memtable: Memtable,
     frozen: Option<Rc<Memtable>>,
     runs: Runs,
     cache: Cache,
     gaps: RefCell<Gaps>,
-    /// Where pieces stood that the runs do not have any more, and a manifest may.
+    /// The extents of pieces that are no longer in any run, but that a manifest may still list.
     retired: Vec<Extent>,
     pub losses: LostPages,
 }
@@ -193,7 +193,7 @@ impl Tree {
         &mut self.cache
     }
 
-    /// What `decode` makes of the value of `subject`, if it has one.
+    /// The value of `subject`, passed through `decode`, if it has one.
     pub fn get<T>(
         &self,
         subject: &[u8],
@@ -216,7 +216,7 @@ impl Tree {
         Ok(None)
     }
 
-    /// `subject` has this value from now on, or none. The caller knows whether it `had` one.
+    /// Sets or deletes the value of `subject`. The caller says whether it `had` one.
     pub fn set(&mut self, subject: &[u8], had: bool, value: Option<&[u8]>) {
         if !had && value.is_some() {
             self.gaps.get_mut().split_at(subject);
@@ -226,7 +226,7 @@ impl Tree {
         }
     }
 
-    /// Sets aside what has changed, to be written as a run.
+    /// Freezes the memtable, to be written as a run.
     pub fn freeze(&mut self) -> Rc<Memtable> {
         assert!(self.frozen.is_none(), "what was frozen before is written first");
         Rc::clone(self.frozen.insert(Rc::new(std::mem::take(&mut self.memtable))))
@@ -252,10 +252,10 @@ impl Tree {
         self.runs.next_merge(is_full).filter(|number| Some(*number) != self.losses.stuck_merge)
     }
 
-    /// A step of the merge into run `number` has made `piece` of everything before `rest`.
+    /// Records that a step of the merge into run `number` has merged all rows before `rest` into `piece`.
     pub fn note_merged(&mut self, number: usize, piece: Option<Rc<Piece>>, rest: Option<Subject>) {
         if number == 0 && rest.is_none() {
-            // Their rows went with this merge, and they would keep out gaps that save something.
+            // This merge removed the gaps' deleted rows, and keeping the gaps would crowd out useful ones.
             self.gaps.take();
         }
         for passed in self.runs.note_merged(number, piece, rest) {
@@ -263,14 +263,14 @@ impl Tree {
         }
     }
 
-    /// No run has this piece any more.
+    /// Retires a piece that is no longer in any run.
     pub fn retire(&mut self, piece: &Piece) {
         self.cache.forget(piece);
         self.losses.forget(piece);
         self.retired.push(piece.extent());
     }
 
-    /// A copy of `piece` is stored at `copy`, and takes its place if that is still wanted.
+    /// Records that `piece` was copied to `copy`. The copy replaces it, unless the piece was retired meanwhile.
     pub fn note_copied(&mut self, piece: &Piece, copy: Extent) {
         self.losses.forget(piece);
         self.retired.push(if piece.is_retired() { copy } else { piece.move_to(copy) });
@@ -282,7 +282,8 @@ impl Tree {
     pub fn retired_blocks(&self) -> BlockCount {
         BlockCount(self.retired.iter().map(|extent| extent.length.0).sum())
     }
-    /// A manifest is durable that was made when `count` pieces were retired: their room may be given up.
+    /// Takes the first `count` retired extents, so that they can be freed. Call it once a manifest
+    /// that was built when `count` pieces were retired is durable.
     pub fn take_retired(&mut self, count: usize) -> Vec<Extent> {
         self.retired.drain(..count).collect()
     }

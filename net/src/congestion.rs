@@ -42,7 +42,7 @@ const OUTLIER_FACTOR: u32 = 8;
 #[derive(Clone, Debug)]
 pub struct Congestion {
     drives: Vec<DriveLoad>,
-    /// Of all drives.
+    /// The outstanding requests of all drives together.
     outstanding: u32,
     /// Until then the drives count as working off their queues.
     replying_until: Moment,

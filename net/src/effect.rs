@@ -10,7 +10,7 @@ use basalt_engine::units::{OperationId, Slot};
 use crate::reader::Head;
 use crate::update::{Outcome, RereadOutcome, Update, WriteIntent};
 
-/// What is known of a write.
+/// The known outcome of a write.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Effect {
     NotDone,
@@ -33,7 +33,7 @@ pub enum Intent {
 }
 
 impl Effect {
-    /// Of a run of `update` that has come to `outcome`.
+    /// The effect of a run of `update` that ended with `outcome`.
     pub fn of_update<J: Fn(Option<&Head>) -> WriteIntent>(
         update: &Update<J>,
         outcome: &Outcome,
@@ -47,7 +47,7 @@ impl Effect {
         }
     }
 
-    /// Of an interrupted write that has read its key again.
+    /// The effect of an interrupted write that has read its key again.
     pub fn of_reread(outcome: RereadOutcome) -> Self {
         match outcome {
             RereadOutcome::NotWritten => Self::NotDone,
@@ -56,8 +56,8 @@ impl Effect {
         }
     }
 
-    /// Of `operation`, which was proposed in `slot` of a log that has moved to another set since. `head`
-    /// is that of the new log, and `last_moved` the one with which the old log ended, if that is known.
+    /// The effect of `operation`, which was proposed in `slot` of a log that has since moved to another
+    /// set. `head` is the new log's head, and `last_moved` the old log's last head, if that is known.
     pub fn of_moved_log(
         (slot, operation): (Slot, OperationId),
         head: &Head,
@@ -73,13 +73,13 @@ impl Effect {
         }
     }
 
-    /// Of a record that is decided, although drives have reported too few of its shards. They may have
-    /// freed them, because a later write has replaced it.
+    /// The effect of a record that is decided, although drives have reported too few of its shards.
+    /// They may have freed them, because a later write has replaced it.
     pub fn of_decided(has_enough_shards: bool, is_replaced: bool) -> Self {
         if has_enough_shards || is_replaced { Self::Done } else { Self::Unknown }
     }
 
-    /// Of a request that has made another attempt. A failed attempt says nothing of earlier ones.
+    /// The effect of a request after another attempt. A failed attempt says nothing about earlier ones.
     #[must_use]
     pub fn and(self, attempt: Self) -> Self {
         self.max(attempt)

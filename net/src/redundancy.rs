@@ -166,7 +166,7 @@ pub fn has_spare_shard(layout: &Layout, holders: DriveSet) -> bool {
         >= usize::from(layout.data_shards + layout.parity_shards.min(1))
 }
 
-/// What drives have reported about the shards of a decided record. All other drives have failed.
+/// The drives' reports about the shards of a decided record. All other drives have failed.
 #[derive(Clone, Copy)]
 pub(crate) struct ShardReports {
     pub holders: DriveSet,

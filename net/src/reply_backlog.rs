@@ -46,8 +46,8 @@ impl ReplyBacklog {
         last.expires.store(now.plus(CURRENT_FOR).0, Ordering::Relaxed);
     }
 
-    /// How long a download should wait. The backlog of a single peer or of a minority is theirs, and
-    /// delays nothing.
+    /// How long a download should wait. A backlog at a single peer or at a minority is caused by
+    /// those peers, and delays no download.
     pub fn delay(&self, now: Moment) -> Duration {
         let current = self.peers.iter().filter(|it| now.0 < it.expires.load(Ordering::Relaxed));
         let mut waits: SmallVec<u64, 16> =

@@ -56,7 +56,7 @@ replaces the original, run:
 const FAILED: &str = "the backup failed";
 /// A copy continues in a further data file after this many blocks, because ext4 allows 16 TiB.
 const FILE_BLOCKS_MAX: u64 = 8 << 40 >> 12;
-/// They must fit into a URL.
+/// The extents of one read must fit into a URL.
 const EXTENTS_PER_READ_MAX: usize = 128;
 
 #[derive(Args, Debug)]

@@ -102,7 +102,7 @@ fn storage(out: &mut String, config: &ServerConfig) {
         } else {
             format!("Pool {number}:    ")
         };
-        // A URL is an address.
+        // Anonymous output omits drive URLs, because they contain addresses.
         let argument = match config.output.anonymous && !config.topology.nodes.is_empty() {
             true => String::new(),
             false => format!(" ({})", pool.argument),
@@ -166,7 +166,7 @@ fn commands(out: &mut String, credentials: &Credentials, endpoint: &str, region:
                 quoted(&path.display().to_string())
             );
         }
-        // The secret is the operator's: asked for, not shown.
+        // The operator chose the secret, so the command prompts for it instead of showing it.
         Origin::Environment => {
             let _ = writeln!(
                 out,
@@ -187,7 +187,7 @@ fn commands(out: &mut String, credentials: &Credentials, endpoint: &str, region:
     let _ = writeln!(out, "  mc alias set basalt {endpoint} {keys}\n");
 }
 
-/// Where clients reach the server; the last is for this machine.
+/// The URLs at which clients reach the server. The last is for this machine.
 fn endpoints(scheme: &str, listening: SocketAddr) -> Vec<String> {
     let port = listening.port();
     let url = |address: IpAddr| format!("{scheme}://{}", SocketAddr::new(address, port));
@@ -246,7 +246,7 @@ mod tests {
         config_of(origin, "/mnt/drive{1...16}")
     }
 
-    /// Of the first node that is named.
+    /// The configuration of the first node in `argument`.
     fn config_of(origin: Origin, argument: &str) -> ServerConfig {
         let topology = Topology::parse(&[argument.to_owned()], None, Path::new("/"), 9000).unwrap();
         let drive = |place: &DriveEndpoint| Drive {

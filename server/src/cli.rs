@@ -20,7 +20,7 @@ use clap_complete::Shell;
 use crate::minio::Minio;
 use minio_flags::{MINIO_FLAGS, MinioFlag};
 
-/// Where the help text is broken, so that it reads the same everywhere.
+/// The fixed width at which help text wraps, so that it looks the same everywhere.
 pub(crate) const HELP_COLUMNS: usize = 100;
 /// The man page lists the client's commands after the server's.
 const CLIENT_DISPLAY_ORDER: usize = 100;
@@ -238,7 +238,7 @@ as far as the other drives hold its data. If you find the old drive before heali
 back: it rejoins its erasure set.";
 
 impl Cli {
-    /// Reads the command line. Errors of it, and `--help`, are clap's to print.
+    /// Parses the command line. Syntax errors and `--help` are returned as errors for clap to print.
     pub fn read<I, T>(arguments: I) -> Result<Self, clap::Error>
     where
         I: IntoIterator<Item = T>,
@@ -269,7 +269,7 @@ impl Cli {
     }
 }
 
-/// The command line that is meant by `basalt server help` and the like. A drive of that name stays one.
+/// The command line that `basalt server help` and the like stand for, unless a drive of that name exists.
 fn question_among_drives(matches: &ArgMatches) -> Option<Vec<&str>> {
     let (name, matches) = matches.subcommand()?;
     let words = ["drives", "drive"].iter().find_map(|id| matches.try_get_raw(id).ok()?)?;

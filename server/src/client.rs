@@ -63,7 +63,7 @@ enum Command {
     Ready(Ready),
 }
 
-/// What a client's command line comes to.
+/// The result of a client's command line.
 pub enum Outcome {
     Ended(ExitCode),
     /// `mc ready`, which the server's command of that name serves.
@@ -92,7 +92,7 @@ pub fn program(arguments: &[OsString]) -> Option<Program> {
     }
     let is_for_server = || crate::cli::Cli::read([name].into_iter().chain(arguments)).is_ok();
     let is_for_client = match (words.first()?.as_ref(), words.len()) {
-        // Alone, it prints the version of the program.
+        // Without arguments, `version` prints the version of the program.
         ("version", 1) => false,
         // The server's flags may come first, and their values may be any word.
         (first, _) if arguments[0] != first && is_for_server() => false,

@@ -31,15 +31,15 @@ use rustix::io::Errno;
 
 const USER_CHARACTERS_MIN: usize = 3;
 const SECRET_CHARACTERS_MIN: usize = 8;
-/// Not to be taken for each other by a reader: no 0, 1, l, o. Thirty-two, so that five random bits
-/// choose one without bias.
+/// Omits 0, 1, l and o, which are easily confused. With 32 characters, five random bits choose one
+/// without bias.
 const ALPHABET: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
-/// 40 and 160 bits of chance.
+/// 40 and 160 bits of entropy.
 const GENERATED_USER_CHARACTERS: usize = 8;
 const GENERATED_SECRET_CHARACTERS: usize = 32;
 const USER: &str = "BASALT_ROOT_USER";
 const SECRET: &str = "BASALT_ROOT_PASSWORD";
-/// What MinIO falls back to, and therefore what is tried first against any server.
+/// MinIO's default, and therefore an attacker's first guess on any server.
 const NOTORIOUS: &str = "minioadmin";
 
 #[derive(Clone, PartialEq, Eq)]
@@ -52,7 +52,7 @@ pub struct Credentials {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Origin {
     Environment,
-    /// A file of ours; `fresh` when this start made it.
+    /// A generated credentials file; `fresh` if this start created it.
     File {
         path: PathBuf,
         fresh: bool,
@@ -80,7 +80,7 @@ impl fmt::Debug for Credentials {
     }
 }
 
-/// What the environment says about the root user.
+/// The root credentials in the environment.
 #[derive(Debug)]
 pub struct EnvCredentials {
     pub credentials: Option<Credentials>,
@@ -189,8 +189,8 @@ fn load_or_generate_on(
     volumes: &[PathBuf],
 ) -> Result<Credentials, CommandError> {
     let (hung, responding): (Vec<_>, Vec<_>) = drives.iter().partition(|it| hung::is_hung(it));
-    // The drive that was named first then may be any of them now. If there are files of both kinds,
-    // the one inside is the original.
+    // The drives may be in another order than at the first start. If there are files both inside and beside
+    // a drive, the one inside is the original.
     let inside = responding.iter().map(|drive| drive.join(ROOT_CREDENTIALS_FILE));
     let inside = Vec::from_iter(inside.filter(|path| path.exists()));
     let beside = drives.iter().map(|drive| file_beside(drive)).find(|path| path.exists());

@@ -17,8 +17,8 @@ use basalt_server::{
     bench, doctor, inspect, io_backend, manual, minio, ready, replace, rescue, restore, start,
 };
 
-/// What one core frees was often taken by another (messages, records), and in all sizes: the system's
-/// allocator spends a sixth of a small GET on it.
+/// Cores often free memory of all sizes that another core allocated (messages, records). The system
+/// allocator spends a sixth of a small GET on that.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -107,7 +107,7 @@ fn serve(
     if server.rescue {
         return rescue::serve(settings);
     }
-    // Asked now: afterwards another release may stand there, which is then the one to start.
+    // Read the path now: an upgrade may later replace the binary, and a restart must run the new one.
     let program = std::env::current_exe();
     match start::serve(start::prepare(settings)?)? {
         ExitAction::ForGood => Ok(()),
@@ -115,7 +115,7 @@ fn serve(
     }
 }
 
-/// Puts the program in the place of this process, with its arguments and environment. Returns only where that fails.
+/// Replaces this process with `program`, keeping its arguments and environment. Returns only on failure.
 fn start_again(program: io::Result<PathBuf>) -> CommandError {
     let mut arguments = std::env::args_os();
     // The name may be that of a symbolic link, such as `minio`.

@@ -94,7 +94,7 @@ use takeover::NodeTakeover;
 
 /// Messages that may wait for one core.
 const QUEUE_MESSAGES: usize = 16 * 1024;
-/// How often, and at which distance, an address in use is looked at: four seconds.
+/// How many times, and at what interval, an address in use is retried: four seconds in total.
 const ADDRESS_LOOKS: u32 = 200;
 const ADDRESS_LOOK: Duration = Duration::from_millis(20);
 
@@ -118,11 +118,11 @@ impl DriveSlot {
 /// Everything that was decided before a node starts.
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
-    /// By set, then by position.
+    /// The drive positions, by set and then by position.
     pub sets: Vec<Vec<DriveSlot>>,
     /// The drives' names for operators, in the same order.
     pub names: Vec<Vec<String>>,
-    /// How many of the sets are each pool's.
+    /// The number of sets in each pool.
     pub pool_sets: Vec<usize>,
     pub pool_arguments: Vec<String>,
     pub reshape: Arc<NodeReshape>,
@@ -134,18 +134,18 @@ pub struct NodeConfig {
     /// The CAs that outbound requests trust.
     pub authorities: TrustRoots,
     pub cores: u16,
-    /// The budget of the process.
+    /// The memory budget of the process.
     pub memory_bytes: u64,
-    /// Of the buffers of each core's connections.
+    /// The memory budget for the buffers of each core's connections.
     pub connections_bytes: u64,
     pub arena_bytes: u64,
-    /// Of the index of each drive.
+    /// The memory budget for the index of each drive.
     pub index_bytes: u64,
     pub shared_memory: SharedMemory,
     pub settings: server::ServerSettings,
-    /// Metrics may be read by anybody.
+    /// Whether metrics can be read without credentials.
     pub public_metrics: bool,
-    /// What can be changed while the node runs, as its environment has it.
+    /// The settings that can change at runtime, as given in the environment.
     pub adjustable: DynamicConfig,
     pub minio: MinioSetup,
     pub kms: basalt_kms::KmsConfig,
@@ -307,7 +307,7 @@ struct Shared {
     opened: Barrier,
     signals: Arc<Signals>,
     load_watch: LoadWatch,
-    /// The other nodes, as this one's cores find them.
+    /// Which other nodes this node's cores can reach.
     reach: Reachability,
     traffic: TrafficLog,
     ready: Box<dyn Fn(&DynamicConfig) + Send + Sync>,
@@ -345,9 +345,9 @@ struct CoreReceivers {
     jobs: CoreReceiver<job_router::Message>,
 }
 
-/// Listening sockets are shared among the cores, so a second server on the address would not be
-/// noticed by binding them. After a process was killed, the kernel still listens for as long as
-/// accepts of its rings are in flight; so an address in use is looked at for a while.
+/// Checks that the address is free. The cores share their listening sockets, so binding those would not
+/// detect a second server. After a process is killed, the kernel keeps listening while its io_uring accepts
+/// are in flight, so an address in use is retried for a while.
 pub(crate) fn check_address(address: SocketAddr) -> Result<(), StartFailure> {
     let mut looks = 0;
     loop {

@@ -193,7 +193,7 @@ struct Meter<'a> {
     progress: Progress,
     replacement: Option<&'a mut Replacement>,
     is_sized: bool,
-    /// Of a pipe that announces no sizes: its number of drives, and the bytes of its files so far.
+    /// For a pipe that announces no sizes: its number of drives, and the bytes of its files so far.
     seen: (usize, u64),
 }
 

@@ -318,7 +318,7 @@ fn names(topology: &Topology) -> Vec<Vec<String>> {
     topology.sets().map(of_set).collect()
 }
 
-/// Tells servers apart in answers without telling their names.
+/// Identifies this server in responses without revealing its host name.
 fn host_id() -> String {
     let name = std::fs::read("/proc/sys/kernel/hostname").unwrap_or_default();
     Sha256::digest(name).iter().map(|byte| format!("{byte:02x}")).collect()

@@ -156,7 +156,7 @@ fn no_server_starts_on_an_interrupted_backup() {
         !output.status.success() && text(&output.stderr).contains("the copy cannot be written")
     );
 
-    // `tar` takes an archive that ends between two files for whole.
+    // `tar` treats an archive that ends between two files as complete.
     let marked = archive.windows(14).rposition(|it| it == b"drive1/basalt.").unwrap();
     for (number, bytes) in [3000, archive.len() / 3, marked].into_iter().enumerate() {
         unpack(&archive[..bytes], &cluster.path(&format!("cut{number}")));

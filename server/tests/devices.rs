@@ -18,7 +18,7 @@ use tempfile::NamedTempFile;
 
 const BYTES: u64 = 128 << 20;
 
-/// The kernel takes it apart when it is not open any more, however the test ends.
+/// A loop device. The kernel detaches it once it is closed, however the test ends.
 struct Loop {
     path: String,
     open: File,
@@ -88,7 +88,7 @@ fn devices_serve_are_replaced_and_inspected() {
     assert!(refused(&cluster, &["d0"]).contains("the device is in use"));
     assert!(cluster.refusal(&["inspect", "d0"], &[]).1.contains("the device is in use"));
     assert!(cluster.refusal(&["replace", "d0"], &[]).1.contains("already contains a drive"));
-    // While it runs: not by a device that has anything, and by that one once it has not.
+    // While the server runs, a device with data is refused as a replacement, and accepted once it is empty.
     devices[4].write(BYTES - 1, b"x");
     plug("d0", 4);
     cluster.await_line(0, &["it has no valid superblock, but holds data"]);
@@ -96,7 +96,7 @@ fn devices_serve_are_replaced_and_inspected() {
     devices[4].write(BYTES - 1, b"\0");
     cluster.wait_until("healing", || cluster.server(0).has_line(mark, &["drive healed"]));
 
-    // After it was killed, at the operator's word.
+    // After a kill, a drive is replaced only by the operator's `basalt replace`.
     cluster.kill(0);
     plug("d1", 5);
     cluster.start(&drives);
@@ -109,7 +109,7 @@ fn devices_serve_are_replaced_and_inspected() {
     assert!(inspected.status.success(), "{}", text(&inspected.stderr));
     assert!(text(&inspected.stdout).contains("set 0, position 1"));
 
-    // The two new ones alone have it.
+    // The two new drives alone can serve the object.
     cluster.start(&[&devices[4].path, &devices[5].path, "gone2", "gone3"]);
     assert!(cluster.client(0).get("/photos/large") == body);
     assert!(!cluster.path("gone2").exists());
@@ -149,7 +149,7 @@ fn a_device_with_foreign_data_is_left_unchanged_and_the_remedy_works() {
         device.write(at, b"x");
         is_refused_for(&cluster, &format!("data in the block at byte {at}"));
     }
-    // Beside a directory; and what is made over a drive is foreign too.
+    // The device is used together with a directory. Data written over a formatted drive is foreign too.
     cluster.start(&[&device.path, "directory"]);
     cluster.client(0).put("/photos", b"");
     cluster.stop(0);

@@ -15,10 +15,10 @@ const VARIABLES: [(&str, &str); 3] = [
     ("MINIO_ERASURE_SET_DRIVE_COUNT", "4"),
     ("MINIO_BROWSER", "off"),
 ];
-/// At each node, side by side: some come to every core.
+/// The number of concurrent scripts for each node, so that every core gets some.
 const SCRIPTS: usize = 8;
 
-/// Does what only nodes of this release know.
+/// Uses features that only nodes of this release support.
 fn set_up(client: &Client, bucket: &str) {
     let steps: [(String, &[(&str, &str)]); 2] = [
         (format!("/{bucket}"), &[("x-amz-bucket-object-lock-enabled", "true")]),

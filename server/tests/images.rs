@@ -21,22 +21,22 @@ use serde_json::Value;
 /// drives while it serves: then this number changes, and so does docs/internals/format.md.
 const FORMAT: u16 = 8;
 const DRIVES: [&str; 8] = ["d1", "d2", "d3", "d4", "e1", "e2", "e3", "e4"];
-/// Uploads that nobody finishes are given up after a while, which has passed.
+/// The images' unfinished uploads are older than the default expiry, so it is extended.
 const VARIABLES: [(&str, &str); 2] = [
     ("BASALT_API_STALE_UPLOADS_EXPIRY", "36500d"),
     ("MINIO_KMS_SECRET_KEY", "images:BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwc="),
 ];
 
-/// A request that reads, and what was answered. Times are told in whole seconds since.
+/// A read request and its recorded response.
 struct RecordedResponse {
     path: String,
     query: String,
     with: Vec<(String, String)>,
     status: u64,
     headers: Vec<(String, String)>,
-    /// Of the body; a refusal names its request, so there is none.
+    /// The hash of the body. Error responses have none, because they contain a request id.
     sha256: Option<String>,
-    /// The body itself, where it is short and can be read.
+    /// The body itself, if it is short and readable.
     body: String,
 }
 
@@ -96,7 +96,7 @@ impl Image {
         self.cluster.wait_until("the current format", || DRIVES.iter().all(has_it));
     }
 
-    /// Everything is answered as it was, but for these paths and what is below them.
+    /// Checks that all responses match the recorded ones, except for the `changed` paths and those below them.
     fn check(&self, when: &str, changed: &[&str]) {
         let is_of = |path: &str, of: &str| {
             path.strip_prefix(of).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
@@ -155,7 +155,7 @@ fn drives_of_released_servers_are_read_and_written() {
         image.check("opened", &[]);
         let client = image.cluster.client(0);
 
-        // An upload that began then ends now.
+        // Completes a multipart upload that was begun when the image was made.
         let begun = image
             .responses
             .iter()

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 const REBALANCE: &str = "/minio/admin/v3/rebalance/status";
 
-/// Small ones are stored as copies, large ones in shards.
+/// Small objects are stored as copies, large ones in shards.
 fn object(number: usize) -> (String, Vec<u8>) {
     let bytes = if number.is_multiple_of(4) { 300_000 } else { 100 };
     (format!("/photos/{number}"), vec![number as u8; bytes])
@@ -38,7 +38,7 @@ fn held(cluster: &Cluster, drive: &str, numbers: Range<usize>) -> usize {
     numbers.filter(is_there).count()
 }
 
-/// What `mc admin rebalance status` tells of the first pool that is as wanted, once there is one.
+/// Waits until a pool in `mc admin rebalance status` matches `is_wanted`, and returns its progress.
 fn await_rebalance(client: &Client, is_wanted: impl Fn(&Value) -> bool) -> Value {
     let mut status = Value::Null;
     for _ in 0..1500 {
@@ -108,7 +108,7 @@ fn a_pool_that_is_missing_left_out_or_elsewhere_is_refused() {
         &["a{1...4}", "b{1...2}"],
         ["a new pool needs every drive: set 2, position 0", "an empty directory in its place"],
     );
-    // It is as it was.
+    // The deployment is unchanged.
     serve(&mut cluster, &["a{1...4}"]);
     for drive in ["b1", "b2"] {
         fs::create_dir(cluster.path(drive)).unwrap();

@@ -626,7 +626,7 @@ fn capacity(client: &Client) -> u64 {
 #[test]
 #[ignore = "slow"]
 fn the_versions_of_one_key_may_exceed_the_free_space() {
-    // Each turn waits about a minute for the space of the one before.
+    // Each step of the move waits about a minute for the space that the previous one frees.
     let mut cluster = cluster(1).polling(Duration::from_millis(200), 4500);
     let four = directories(&cluster, 1..=4);
     let Some(_mounts) = mount_small(&four) else { return };
@@ -716,8 +716,8 @@ fn work(clients: &[Client], balancer: &Balancer, is_over: &AtomicBool) {
     }
 }
 
-/// Restarts the running nodes one at a time with `drives`, and starts the rest of `nodes`. Those that it
-/// lacks keep their command line, and are stopped in the end.
+/// Restarts the running nodes one at a time with `drives`, and starts the rest of `nodes`. Nodes that are
+/// not in `nodes` keep their command line, and are stopped at the end.
 fn roll(
     cluster: &mut Cluster,
     balancer: &Balancer,

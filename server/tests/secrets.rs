@@ -28,7 +28,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use rustix::fs::{SeekFrom, seek};
 
 const DRIVES: [&str; 4] = ["d1", "d2", "d3", "d4"];
-/// What the first key of secrets, and the key of objects, are bound to.
+/// The associated data of the first wrapped key for secrets, and of the wrapped key for objects.
 const KEYS: [&str; 2] = ["identity/keys 0", "encryption/key"];
 const FORMER_KEY: &str = "one:AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE=";
 const KEY: &str = "one:AgICAgICAgICAgICAgICAgICAgICAgICAgICAgICAgI=";
@@ -38,7 +38,7 @@ fn serve(cluster: &mut Cluster, variables: &Variables) {
     cluster.start(&["d{1...4}"]);
 }
 
-/// All that was ever written to a drive, in use or not.
+/// All bytes of a drive, including those in freed space.
 fn bytes_of(drive: &Path) -> Vec<u8> {
     let file = File::open(drive.join("basalt.data")).expect("a drive");
     let (mut all, mut end) = (Vec::new(), 0);
@@ -54,7 +54,7 @@ fn bytes_of(drive: &Path) -> Vec<u8> {
     all
 }
 
-/// The states of `key` that the veils of the drive's superblocks lift, from entries and rows.
+/// The states of `key` that the drive keys in the superblocks decrypt, from journal entries and index rows.
 fn lifted(bytes: &[u8], key: &Key) -> Vec<Vec<u8>> {
     let superblocks = bytes.chunks(BLOCK_BYTES).filter(|block| block.starts_with(MAGIC));
     let drive_keys =
@@ -78,7 +78,7 @@ fn lifted(bytes: &[u8], key: &Key) -> Vec<Vec<u8>> {
         .collect()
 }
 
-/// What the keys are for that `wrapping` opens on the drive.
+/// The [`KEYS`] that `wrapping` decrypts on the drive.
 fn opened_by(wrapping: &[u8; 32], drive: &Path) -> BTreeSet<&'static str> {
     let cipher = LessSafeKey::new(UnboundKey::new(&AES_256_GCM, wrapping).expect("a key"));
     let mut texts = vec![bytes_of(drive)];
@@ -96,8 +96,8 @@ fn opened_by(wrapping: &[u8; 32], drive: &Path) -> BTreeSet<&'static str> {
     wrapped.filter_map(|wrapped| KEYS.into_iter().find(|what| opens(&wrapped, what))).collect()
 }
 
-/// Stores a user, and an object where there is a master key; starts anew by `change` while a drive is away; and `after`
-/// it is back.
+/// Stores a user, and an object if there is a master key. Then restarts with `change` while a drive is
+/// offline, and with `after` once it is back.
 fn check(former: &[u8; 32], before: &Variables, change: &Variables, after: &Variables) {
     let mut cluster = Cluster::new(server_program!(), 1).polling(Duration::from_millis(100), 1800);
     let (place, client) = (cluster.path(""), cluster.client(0));
@@ -118,7 +118,7 @@ fn check(former: &[u8; 32], before: &Variables, change: &Variables, after: &Vari
     }
 
     fs::rename(place.join("d4"), place.join("away")).expect("a drive");
-    // Nothing can be formatted in its place.
+    // A file at its path keeps the server from formatting a replacement.
     File::create(place.join("d4")).expect("a file");
     serve(&mut cluster, change);
     cluster.await_line(0, &["user secrets were re-encrypted"]);

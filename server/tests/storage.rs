@@ -125,7 +125,7 @@ fn a_drive_continues_in_further_files_whatever_the_limit_is_later() {
     assert!(!cluster.stop(0).contains("not Basalt data"));
     assert_eq!(data_files(&cluster.path("d")), files, "the last file grows");
 
-    // Neither is an empty place.
+    // A drive with an empty or missing first file is not treated as an empty directory.
     File::create(&files[0]).unwrap();
     let address = cluster.addresses[0].to_string();
     let start = ["server", "--allow-buffered", "--address", &address, "d"];

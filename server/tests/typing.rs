@@ -22,7 +22,7 @@ fn serve(
 }
 
 fn refused(cluster: &Cluster, arguments: &[&str], variables: &Variables) -> String {
-    // Taken, so that a start that is not refused ends as well.
+    // The port is in use, so that a start that is not refused ends as well.
     let taken = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = taken.local_addr().expect("an address").to_string();
     let server = ["server", "--allow-buffered", "--address", &address];

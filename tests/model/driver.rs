@@ -300,7 +300,7 @@ impl Steps<'_> {
             }
         };
         if let Some(mut requests) = lookup.abandonment() {
-            // They are all the same.
+            // The requests are all the same.
             let (_, request) = requests.swap_remove(0);
             self.post(&mut world, &mut trace, request);
         }

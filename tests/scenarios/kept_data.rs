@@ -203,7 +203,7 @@ pub(super) async fn snapshot_added_set(cluster: &ScriptedCluster) -> Vec<SimDisk
     snapshots
 }
 
-/// Afterwards `others` has what the added set had.
+/// Swaps the contents of the added set's disks with those of `others`.
 pub(super) async fn swap_added_set(cluster: &ScriptedCluster, others: &[SimDisk]) {
     processes::kill(&cluster.machine, &cluster.shared, 0, false);
     disks(cluster, ADDED).iter().zip(others).for_each(|(disk, other)| disk.swap(other));

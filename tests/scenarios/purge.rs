@@ -114,7 +114,7 @@ fn deleted_data_leaves_nothing_on_the_drives_after_the_purge() {
         tell(1, Setting { nodes, ..Setting::default() }, async |story: &ScriptedCluster| {
             story.pass(10 * SECOND).await;
             let (store, before) = (story.store(), counts(story).await);
-            // More than a page of them.
+            // More than one page of keys.
             for some in 0..25 {
                 let objects = (0..50).map(async |number| {
                     let key = format!("object {some} {number}");

@@ -103,7 +103,7 @@ impl Cluster {
         cluster
     }
 
-    /// Opens all links, starts whatever does not run, and waits until the nodes have noticed.
+    /// Opens all links, starts the stopped nodes, and waits until the nodes have noticed.
     pub(super) async fn recover(&self) {
         let skews = Rc::new((0..self.machine.nodes()).map(|node| self.skew_of(node)).collect());
         let machine = Machine { skews, ..self.machine.clone() };
@@ -432,7 +432,7 @@ impl Cluster {
     }
 }
 
-/// Carries the time that the beacons of `from` would, in the model of the network.
+/// Sends the time of `from` to its peers over the link model, as its beacons would.
 async fn send_times(fleet: Rc<Fleet>, from: usize, core: SimRuntime) {
     loop {
         for to in fleet.network.connections_of(from, from).into_iter().flatten() {

@@ -17,7 +17,7 @@ use crate::hardware::{
 
 const OBJECT_BYTES: usize = 10 * MIB;
 const OBJECTS: usize = 120;
-/// What a drive has of these objects.
+/// The bytes of these objects on one drive.
 const SHARD_BYTES: u64 = (OBJECTS * OBJECT_BYTES / 12) as u64;
 /// The position that is healed.
 const POSITION: u8 = 3;
@@ -36,9 +36,9 @@ enum Traffic {
 
 struct Measured {
     traffic: Traffic,
-    /// Of the background work, in bytes per second.
+    /// The rate of the background work, in bytes per second.
     rate: f64,
-    /// Of PUTs and GETs: before that work, and during it.
+    /// The p99 of PUTs and GETs, before that work and during it.
     p99: [[Duration; 2]; 2],
 }
 

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use futures_channel::oneshot;
 use futures_util::future::join_all;
 
-/// What a connection has in transit.
+/// The data that a connection has in transit.
 const WINDOW: &[u8] = &[0; 512 << 10];
 
 /// What a group of clients has done. Clones share it.
@@ -53,7 +53,7 @@ impl Load {
         (self.bytes.get() - before) as f64 / window.as_secs_f64()
     }
 
-    /// Of the requests that have ended since the last call.
+    /// The p99 of the requests that have ended since the last call.
     pub(crate) fn take_p99(&self) -> Duration {
         let mut latencies = self.latencies.take();
         latencies.sort_unstable();

@@ -30,7 +30,7 @@ use super::{Ran, node, processes};
 
 const CLIENTS: usize = 4;
 const KEYS: usize = 10;
-/// In a record, packed, and in runs. An operation adds its number, which tells the versions apart.
+/// Sizes that are stored in a record, packed, and in runs. An operation adds its number to tell versions apart.
 const SIZES: [usize; 4] = [100, 9_000, 150_000, 400_000];
 const SEGMENTS: u64 = 200;
 /// No request may take longer, with or without a backup.
@@ -41,7 +41,7 @@ type Sizes = [Option<usize>; KEYS];
 
 #[derive(Default)]
 struct Client {
-    /// Before its first operation, and after each that it has begun.
+    /// The client's state before its first operation, and after each that it has begun.
     states: RefCell<Vec<Sizes>>,
     acknowledged: Cell<usize>,
     is_stopped: Cell<bool>,

@@ -100,7 +100,7 @@ pub fn run(seed: u64) -> Ran {
         growth,
         frames: nodes > 1,
         mends: false,
-        // A new drive needs 17 of them.
+        // A new drive needs 17 segments.
         segments: 200,
         admitted_bytes_max: 64 << 20,
         first_level: FeatureLevel::NEWEST,

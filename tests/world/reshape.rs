@@ -158,7 +158,7 @@ async fn limit_room(mut client: Client, seed: u64, limiting: Rc<Limiting>) {
 
 /// Changes the size of the drives in the plan. `size` gets the free bytes of the fullest drive that receives data.
 ///
-/// The start of a move and its cancellation give the sets their shares by that size, for good. They get the true one.
+/// The start of a move and its cancellation fix the sets' shares by that size, so they get the true size.
 async fn resize(
     store: SimStore,
     limiting: Rc<Limiting>,

@@ -66,8 +66,8 @@ impl Buffer {
         Self { start, length_bytes, home: None }
     }
 
-    /// A buffer of `count` blocks with **arbitrary content**, as [`Arena::take`]: from the arena of
-    /// the core that asks, or from the heap where there is none or it has no room.
+    /// A buffer of `count` blocks with **arbitrary content**, as [`Arena::take`]: from the calling
+    /// core's arena, or from the heap if there is no arena or it is full.
     #[inline]
     pub fn unwritten(count: BlockCount) -> Self {
         let home = HOME.with_borrow(|home| home.as_ref()?.take(count));
@@ -131,7 +131,7 @@ struct Region {
     /// The first block of the buffer that was returned last, unless the home core has seen it. Each
     /// returned buffer starts with the first block of the previous one, so the list needs no memory.
     returned: AtomicU32,
-    /// Somebody on the home core waits for room.
+    /// Whether a task on the home core is waiting for a buffer.
     waiting: AtomicBool,
     /// Makes the home core call [`Arena::wake_waiting`].
     wake_home: Box<dyn Fn() + Send + Sync>,
@@ -228,8 +228,8 @@ impl Arena {
     pub const BUFFER_MAX: BlockCount = BlockCount(SLAB_BLOCKS as u64);
 
     /// Maps an arena of about `bytes` bytes (whole slabs, at least one). `wake_home` is called on
-    /// any core when a buffer came back that somebody waits for; it must make the home core call
-    /// [`Self::wake_waiting`].
+    /// any core when a buffer is returned while a task waits for one; it must make the home core
+    /// call [`Self::wake_waiting`].
     pub fn map(bytes: u64, wake_home: impl Fn() + Send + Sync + 'static) -> io::Result<Self> {
         let slab_bytes = u64::from(SLAB_BLOCKS) * BLOCK_BYTES as u64;
         let slab_count = (bytes / slab_bytes).max(1);
@@ -264,7 +264,7 @@ impl Arena {
         self.take_out_of_line(count)
     }
 
-    /// As [`Self::take`], waiting in line for room.
+    /// As [`Self::take`], but waits in a FIFO queue until there is space.
     pub async fn take_or_wait(&self, count: BlockCount) -> Buffer {
         assert!(count <= Self::BUFFER_MAX, "no arena ever lends {count:?}");
         if let Some(buffer) = self.take(count) {
@@ -388,7 +388,7 @@ impl BufferWaiter<'_> {
 impl Drop for BufferWaiter<'_> {
     fn drop(&mut self) {
         self.arena.inner.line.borrow_mut().waiting.retain(|(other, _)| Some(*other) != self.ticket);
-        // There may be room for the next, whom nobody else would tell.
+        // There may be space for the next waiter, and no other event would wake it.
         self.arena.wake_waiting();
     }
 }

@@ -87,7 +87,7 @@ pub fn read_copy(payload: PayloadId, bytes: &[u8]) -> u64 {
     crc64(bytes) ^ ShardBinding::new(payload, 0).mix(READ_COPY_BLOCK)
 }
 
-/// Whether `checksum` is that of a small shard, whichever of its payload's it is.
+/// Whether `checksum` matches `bytes` as a small shard of `payload`, with any shard index.
 pub fn is_small_shard(payload: PayloadId, bytes: &[u8], checksum: u64) -> bool {
     let mixed = crc64(bytes) ^ checksum;
     (0..SET_DRIVES_MAX)
@@ -166,7 +166,7 @@ pub fn verify_crcs(
     Ok(())
 }
 
-/// What is wrong with a block that should be a checksum block.
+/// The reason why a block is not a valid checksum block.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("malformed checksum block: {0}")]
 pub struct MalformedRun(pub &'static str);
@@ -203,7 +203,7 @@ impl<'a> RunChecksums<'a> {
         Ok(parsed)
     }
 
-    /// As [`Self::parse`], for a reader that knows what belongs here.
+    /// As [`Self::parse`], and also checks that the block belongs to the expected payload, shard and run.
     pub fn parse_expected(
         block: &'a [u8],
         payload: PayloadId,
@@ -238,7 +238,7 @@ impl<'a> RunChecksums<'a> {
         assert!(range.end <= self.blocks(), "the run has {} blocks", self.blocks());
         range.map(|at| read_u64(self.block, CHECKSUMS_AT + at as usize * 8)).collect()
     }
-    /// The plain CRCs of the data blocks, without what binds them to their place.
+    /// The plain CRCs of the data blocks, without the mix that binds them to their position.
     pub fn crcs(&self, range: Range<u64>) -> impl Iterator<Item = u64> {
         let place = ShardBinding::new(self.payload(), self.shard());
         let first = self.run() * RUN_BLOCKS;
@@ -290,13 +290,14 @@ pub const fn runs_of(blocks: Range<u64>) -> Range<u64> {
     blocks.start / RUN_BLOCKS..blocks.end.div_ceil(RUN_BLOCKS)
 }
 
-/// Cuts a range of data blocks where runs end: what each read of one run asks for.
+/// Splits a range of data blocks at run boundaries, into one range for each read.
 pub fn split_by_run(blocks: Range<u64>) -> impl Iterator<Item = Range<u64>> {
     runs_of(blocks.clone())
         .map(move |run| blocks.start.max(run * RUN_BLOCKS)..blocks.end.min((run + 1) * RUN_BLOCKS))
 }
 
-/// A shard, ready to be mixed with block indexes. The result is stored: it never changes.
+/// The hash of a payload id and shard index, to be mixed with block indexes. Checksums on drives
+/// depend on it, so it must never change.
 #[derive(Clone, Copy)]
 struct ShardBinding(u64);
 
@@ -392,7 +393,7 @@ mod tests {
         assert_eq!(crc64(b"123456789"), 0xae8b_1486_0a79_9888);
         let counting: Vec<u8> = (0..4096u32).map(|at| at as u8).collect();
         assert_eq!(small_shard(PAYLOAD, 1, &counting), 0x3b08_d4b1_9e64_82ea);
-        // The whole block would tell nothing: bytes followed by their own CRC always have one CRC.
+        // A CRC of the whole block would test nothing: it is constant for bytes followed by their own CRC.
         assert_eq!(read_u64(&run_buffer(7, 9), OWN_CRC_AT), 0x596f_9832_f5ef_3e54);
     }
 

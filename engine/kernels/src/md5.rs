@@ -31,15 +31,15 @@ use steps::{BLOCK, START, State};
 
 /// Bytes of each lane that one turn hashes: one or two milliseconds, however many lanes are filled.
 pub const TURN_BYTES: usize = 1 << 20;
-/// Bytes of each lane that are hashed in both ways before the next: they are still in the cache then.
+/// Bytes per lane that get both MD5 and SHA-256 before moving on, so that they are still cached for the second hash.
 const WARM_BYTES: usize = 16 << 10;
 
 /// The final hashes of a stream.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Hashes {
-    /// Unless it was skipped.
+    /// `None` if the MD5 was skipped.
     pub md5: Option<[u8; 16]>,
-    /// Where it was asked for.
+    /// `Some` if the SHA-256 was requested.
     pub sha256: Option<[u8; 32]>,
 }
 
@@ -60,7 +60,7 @@ pub struct Streams {
 pub struct DetachedStream(Stream);
 
 impl DetachedStream {
-    /// With all that was pushed hashed.
+    /// Hashes all pending bytes.
     #[must_use]
     pub fn hashed(self) -> Self {
         let mut streams = Streams::default();
@@ -73,7 +73,7 @@ impl DetachedStream {
     }
 }
 
-/// One stream: what was hashed, and what was not yet.
+/// One stream: its hash state and its pending bytes.
 #[derive(Clone)]
 struct Stream {
     state: State,
@@ -87,7 +87,7 @@ struct Stream {
     pending_bytes: usize,
 }
 
-/// A lane at work: whole blocks of one stream.
+/// An active lane: whole blocks of one stream.
 struct Lane {
     stream: usize,
     blocks: Bytes,
@@ -108,21 +108,21 @@ impl Streams {
         }
     }
 
-    /// Has a stream that is still empty give its SHA-256 too.
+    /// Makes a stream compute its SHA-256 too. The stream must still be empty.
     pub fn ask_for_sha256(&mut self, id: StreamId) {
         let stream = self.stream(id);
         assert_eq!(stream.length, 0, "it is asked before the first byte");
         stream.sha256 = Some(sha256::START);
     }
 
-    /// Has a stream give only the SHA-256 that it was asked for.
+    /// Makes a stream compute only its SHA-256, which must have been requested.
     pub fn skip_md5(&mut self, id: StreamId) {
         let stream = self.stream(id);
         assert!(stream.sha256.is_some(), "a stream has at least one hash");
         stream.wants_md5 = false;
     }
 
-    /// Forgets a stream that nobody wants the hash of any more.
+    /// Drops a stream whose hash is no longer needed.
     pub fn close(&mut self, id: StreamId) {
         assert!(self.streams[id.0].take().is_some(), "a stream is closed once");
         self.free.push(id.0);
@@ -135,7 +135,7 @@ impl Streams {
         stream.pending.push_back(bytes);
     }
 
-    /// Nothing may be pushed until it is taken back.
+    /// Detaches a stream. No bytes may be pushed to `id` until the stream is taken back.
     pub fn lend(&mut self, id: StreamId) -> DetachedStream {
         DetachedStream(std::mem::replace(self.stream(id), Stream::new()))
     }
@@ -155,8 +155,8 @@ impl Streams {
         self.streams[id.0].as_ref().expect("an open stream").pending_bytes
     }
 
-    /// Hashes what has gathered of `id`, and of the streams that hold most in the other lanes, until `id`
-    /// is left with no more than `left_bytes`; [`TURN_BYTES`] of each at most.
+    /// Hashes the pending bytes of `id` until at most `left_bytes` remain. The other lanes hash the
+    /// streams with the most pending bytes. Each stream advances by at most [`TURN_BYTES`].
     pub fn turn(&mut self, id: StreamId, left_bytes: usize) {
         let chosen = self.fullest(id);
         let mut lanes: Vec<Lane> =
@@ -185,7 +185,7 @@ impl Streams {
         self.streams[id.0].as_mut().expect("an open stream")
     }
 
-    /// `id` and the streams that hold most, as many as there are lanes; only those with bytes to hash.
+    /// `id` and the streams with the most pending bytes, one per lane. Streams with none are left out.
     fn fullest(&self, id: StreamId) -> Vec<usize> {
         let pending = |at: usize| self.streams[at].as_ref().map_or(0, |one| one.pending_bytes);
         let mut chosen: Vec<usize> =
@@ -207,8 +207,8 @@ impl Streams {
         Some(Lane { stream, blocks })
     }
 
-    /// Hashes the blocks that all lanes have, `most_bytes` of them at most, then fills the lanes that
-    /// ran out. Answers how many bytes of each.
+    /// Hashes as many blocks as the shortest lane has, up to `most_bytes`, then refills the empty
+    /// lanes. Returns the bytes hashed per lane.
     fn step(&mut self, lanes: &mut Vec<Lane>, most_bytes: usize) -> usize {
         let shortest = lanes.iter().map(|lane| lane.blocks.len()).min().expect("not empty");
         let bytes = shortest.min(most_bytes);
@@ -243,7 +243,7 @@ impl Streams {
     }
 }
 
-/// Takes the MD5 of all inputs on, and the SHA-256 of as many of the first ones as there are states of it.
+/// Advances the MD5 of all inputs, and the SHA-256 of the first `sha256.len()` inputs.
 fn compress(
     kernel: Kernel,
     md5: &mut [State; LANES_MAX],
@@ -295,8 +295,8 @@ impl Stream {
         }
     }
 
-    /// The next whole blocks that stand together; `None` where less than a block is left, which is
-    /// kept for later.
+    /// The next contiguous whole blocks. `None` if less than a block is left, which is kept for
+    /// later.
     fn take_blocks(&mut self) -> Option<Bytes> {
         while let Some(mut bytes) = self.pending.pop_front() {
             self.pending_bytes -= bytes.len();
@@ -329,11 +329,12 @@ impl Stream {
         self.partial_bytes = end;
     }
 
-    /// Takes back what [`Self::take_blocks`] gave out. A block begun since then would be lost.
+    /// Returns blocks from [`Self::take_blocks`] to the front of the queue. A partial block begun
+    /// since then is requeued too, or it would be lost.
     fn put_back(&mut self, blocks: Bytes) {
         self.pending_bytes += blocks.len();
         if self.partial_bytes > 0 {
-            // The bytes behind the blocks were already set aside.
+            // The bytes after the blocks were already moved to `partial`.
             let begun = Bytes::copy_from_slice(&self.partial[..self.partial_bytes]);
             self.pending_bytes += begun.len();
             self.pending.push_front(begun);

@@ -216,7 +216,7 @@ impl<'a, R: Runtime, S: Storage> Checkpoint<'a, R, S> {
         if is_whole {
             superblock.files.instance = drive.storage.instance();
         } else if drive.shard_check.is_live_copy() {
-            // Any other number makes the next start take it for a copy again.
+            // A mismatched instance number makes the next start treat the drive as a copy again.
             superblock.files.instance = !drive.storage.instance();
         }
         superblock.root = Root {

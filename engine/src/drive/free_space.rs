@@ -467,7 +467,7 @@ impl State {
     fn growth_segments(&self) -> usize {
         let used = (self.segments.capacity().0 - self.segments.free().0)
             / self.segments.segment_length().0;
-        // What a drive keeps in stock is lost to its twin, also to one that is yet to be formatted.
+        // Preallocated space is unavailable to the drive's twin, even to one that is not formatted yet.
         let limit = self.segments.empty_count() * if self.segments.is_shared() { 1 } else { 2 };
         (limit.min(used as usize) / 8).clamp(GROWTH_SEGMENTS.0, GROWTH_SEGMENTS.1)
     }

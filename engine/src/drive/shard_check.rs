@@ -31,7 +31,7 @@ pub(super) struct ShardCheck {
     was_torn: Cell<bool>,
     is_comparing: Cell<bool>,
     is_live_copy: Cell<bool>,
-    /// It is such a copy, and its set has yet to be found whole.
+    /// Whether the drive is a live copy, and its set is not yet confirmed to have lost nothing.
     awaits_verdict: Cell<bool>,
     /// Corrupt shards that may not be healed yet.
     corrupt: RefCell<Vec<PayloadId>>,
@@ -157,7 +157,7 @@ impl ShardCheck {
         let key = held.origin.key;
         {
             let index = &drive.state.borrow().index;
-            // A shard that was freed or moved meanwhile was read at a place that is no longer its own.
+            // If the shard was freed or moved meanwhile, the read was of an outdated location.
             if index.sound(payload).is_none_or(|now| now.place != held.place) {
                 return Ok(());
             }

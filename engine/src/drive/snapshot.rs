@@ -3,7 +3,7 @@
 //!
 //! The superblock and the journal are copied to memory. The segments are read in place, and none of
 //! their blocks is reused until the backup has passed them. Clients come first: the journal pauses
-//! for less than a second, and the snapshot ends if a write needs its space or nobody reads it.
+//! for less than a second, and the snapshot ends if a write needs its space or the backup stops reading.
 
 mod verification;
 
@@ -57,12 +57,12 @@ pub(super) struct Snapshot {
 struct Taken {
     id: u64,
     renewed: Moment,
-    /// It fails with the reason for which the snapshot has ended.
+    /// The current stage. Once the snapshot has ended, waits on it fail with the reason.
     stage: Rc<Progress>,
     length: BlockCount,
     /// The blocks of the superblock and the journal.
     head: BTreeMap<BlockIndex, Buffer>,
-    /// `None` until it is asked for.
+    /// `None` until a verification is requested.
     verification: Option<Verification>,
 }
 
@@ -186,7 +186,7 @@ impl Snapshot {
                 snapshot.with(id, |it| it.verification.get_or_insert_default().bytes += bytes)
             };
             let outcome = Some(verification::run(&owned, advance).await);
-            // Nobody asks about a snapshot that has ended.
+            // If the snapshot has ended, the outcome is no longer needed.
             let _ =
                 snapshot.with(id, |it| it.verification.get_or_insert_default().outcome = outcome);
         });
@@ -355,7 +355,7 @@ async fn list_extents(
     Ok(Answer::Extents { extents, next: Some(from) })
 }
 
-/// What the index has in `segment`. `None` if a lost page may hide some of it.
+/// The spans in `segment` that the index lists as in use. `None` if a lost page may hide some.
 async fn live_spans(
     drive: &Drive<impl Runtime, impl Storage>,
     segment: Extent,

@@ -7,7 +7,7 @@
 //!
 //! After each start that did not follow an orderly stop, shards in every segment are therefore
 //! compared with the index: all of them on a small drive, and a sample on a large one. Compaction
-//! frees whole segments, so a sample is enough to find the loss of objects that nobody deleted.
+//! frees whole segments, so a sample is enough to find the loss of objects that were not deleted.
 //! A drive with peers does that only if its file is a copy, so that a crash costs a cluster no reads.
 
 use std::rc::{Rc, Weak};
@@ -28,16 +28,16 @@ use crate::units::{BlockCount, BlockIndex, PayloadId};
 
 /// The shards that are compared, spread evenly over the segments.
 const SAMPLE: usize = 1 << 16;
-/// The fewest in each segment.
+/// The minimum number of shards compared in each segment.
 const SAMPLE_OF_SEGMENT_MIN: usize = 2;
 
-/// What a drive shows of the last process that used it.
+/// How the last process that used the drive stopped, as far as the drive shows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum LastStop {
     Orderly,
     /// The process crashed, or its storage was copied in a way that leaves no trace.
     Abrupt,
-    /// The process had not closed the storage of which this one is a copy.
+    /// This storage is a copy of one that the process had not closed.
     Copied,
 }
 
@@ -116,13 +116,13 @@ async fn find_mismatch(
         };
         match compared {
             Err(error @ Error::Corrupt { .. }) => {
-                // A shard that was freed or moved meanwhile was read at a place that is no longer its own.
+                // If the shard was freed or moved meanwhile, the read was of an outdated location.
                 drive.load_payload_row(payload).await?;
                 if drive.state.borrow().stored(payload) == Some(stored) {
                     return Ok(Some(error));
                 }
             }
-            // An unreadable block is the device's fault, and the scrub's business.
+            // An unreadable block is a device fault, which the scrub handles.
             Err(error) if error.class() != Class::Drive => return Err(error),
             _ => {}
         }

@@ -26,27 +26,28 @@ use crate::tree::scan::ROWS_AT_ONCE;
 use crate::tree::{Row, Table, TreeLookupError};
 use crate::units::{BLOCK_BYTES, Key, PayloadId};
 
-/// For recent keys, and as much for payloads: beyond that pages, which hold ten times as many, are the better use.
+/// The cache limit for recent keys, and separately for payloads. Further memory is better spent on
+/// pages, which hold ten times as many.
 const RECENT_BYTES_MAX: u64 = 128 << 20;
-/// Recent things beyond as many as the drive has: those that are not there are remembered too.
+/// The cache entries allowed beyond the drive's key or payload count, because absent ones are cached too.
 const ABSENT_MAX: u64 = 256;
-/// Rows that have changed, however much memory there is: they are looked up again when the drive opens.
+/// The limit on changed rows, however much memory there is: they are looked up again when the drive opens.
 const MEMTABLE_BYTES_MAX: u64 = 12 << 20;
 const PIECE_BYTES: (u64, u64) = (256 << 10, 8 << 20);
-/// Memory of a piece of which no page is there, and of a small payload beside its bytes.
+/// The memory of a piece with no cached pages, and the overhead of a small payload.
 const BYTES_OF_PIECE: u64 = 256;
 const BYTES_OF_SMALL: u64 = 160;
-/// What an allocation that is shared takes beside its bytes.
+/// The memory overhead of a shared allocation.
 const SHARED_BYTES: usize = 48;
-/// Things that are looked at in one go, whether they may be let go.
+/// The number of cache entries that one eviction pass examines.
 const LOOKED_AT_ONCE: usize = 1024;
 
 /// The rows that must be cached for a step.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct RequiredRows<'a> {
-    /// With the payloads that their records name.
+    /// These keys, and the payloads that their records reference.
     pub keys: &'a [Key],
-    /// For [`Index::digest`]: what is settled is whole, without a look at its payload.
+    /// For [`Index::digest`]: a settled record counts as complete without loading its payload's row.
     pub digests: &'a [Key],
     pub record: Option<&'a Record>,
     pub payloads: &'a [PayloadId],
@@ -100,7 +101,7 @@ impl Index {
         lacks
     }
 
-    /// As [`Self::load_rows`], where nothing has to be read for it. Returns whether that is so.
+    /// As [`Self::load_rows`], if no page has to be read. Returns whether all rows were loaded.
     pub fn load_cached_rows(&mut self, needs: &RequiredRows<'_>) -> bool {
         self.load_rows(needs, &PinnedPages::default()).is_empty()
     }
@@ -135,13 +136,13 @@ impl Index {
         Ok(())
     }
 
-    /// The payload of a row, unless it is gone.
+    /// The payload in a row, or `None` if the row is deleted.
     pub fn payload_in(&self, row: Row<'_>) -> Result<Option<(PayloadId, Payload)>, MalformedEntry> {
         let payload = payload_of(row)?;
         row.value.map(|value| Ok((payload, self.decode(payload, value)?))).transpose()
     }
 
-    /// While a drive opens, a payload in the journal has no bytes until its entry has come.
+    /// While a drive opens, a payload in the journal has no bytes until its entry is replayed.
     fn decode(&self, payload: PayloadId, value: &[u8]) -> Result<Payload, MalformedEntry> {
         let mut entry = Payload::decode(payload, value)?;
         if let Some(StoredPayload {
@@ -191,7 +192,7 @@ impl Index {
         let usable = self.memory_limit - self.memory_limit / 8;
         let for_pages = usable.saturating_sub(self.bytes_beside_pages());
         is_beyond |= self.tree.cache_mut().shrink_to(for_pages, LOOKED_AT_ONCE);
-        // What is frozen leaves its room to pages.
+        // The page cache can grow once a frozen memtable is released, so the limits must be recomputed.
         self.is_within_limit = !is_beyond && self.tree.frozen().is_none();
     }
 
@@ -200,7 +201,7 @@ impl Index {
         self.memory_limit
     }
 
-    /// Bytes of memory that the index takes, about.
+    /// The approximate memory use of the index, in bytes.
     pub fn memory_bytes(&self) -> u64 {
         self.bytes_beside_pages() + self.tree.cache().bytes()
     }
@@ -219,7 +220,8 @@ impl Index {
         self.changed_bytes() + recent + pieces + tracked + self.read_copy_memory
     }
 
-    /// Memory of what a checkpoint has yet to write, which takes no more on the drive, except for mirrors.
+    /// The memory of the changes that a checkpoint has yet to write. They take no more space on the
+    /// drive, except for mirrors.
     #[inline]
     pub fn changed_bytes(&self) -> u64 {
         let small = self.in_journal_bytes + self.in_journal.len() as u64 * BYTES_OF_SMALL;
@@ -246,7 +248,7 @@ impl Index {
             || self.tree.memtable().memory_bytes() > MEMTABLE_BYTES_MAX
     }
 
-    /// Whether nothing more should change before a checkpoint.
+    /// Whether further changes should wait for a checkpoint.
     #[inline]
     pub fn is_overfull(&self) -> bool {
         self.changed_bytes() > self.changed_bytes_due() / 2 * 5

@@ -11,13 +11,14 @@ use crate::units::{Key, Keyspace, OperationId, PayloadId, SetIndex, Slot};
 pub(super) struct RecordReferences {
     pub(super) slot: Slot,
     pub(super) certified: bool,
-    /// Of a record with a lineage: whether it keeps its predecessor.
+    /// Whether the record keeps its predecessor. `None` if it has no lineage.
     pub(super) keeps: Option<bool>,
     pub(super) payloads: SmallVec<PayloadId, 2>,
 }
 
-/// Whether a record says that what `operation` staged belongs to another key, or may be listed by its manifest:
-/// then repair rebuilt it from that, or it was written again for a key that has moved.
+/// Whether a record shows that the payloads staged by `operation` belong to another key, or may be
+/// listed by the record's manifest. In the latter case healing rebuilt them from the manifest, or
+/// they were written again for a key that has moved.
 pub fn marks_relocated(state: &KeyState, operation: OperationId) -> bool {
     state.records().any(|record| {
         record.kind() == Kind::Relocated
@@ -42,8 +43,8 @@ pub(super) fn names(
         .collect()
 }
 
-/// Whether a superseded record of `key` may have become a key of its own: the record of the very next
-/// slot says so, or that is not known here and what follows has a lineage.
+/// Whether a superseded record of `key` may have moved to a version key: either the record of the
+/// next slot says so, or this drive lacks that record and a later one has a lineage.
 pub(super) fn may_be_kept(
     key: &Key,
     named: &RecordReferences,
@@ -61,8 +62,8 @@ pub(super) fn may_be_kept(
     }
 }
 
-/// The slot below which a decided record that went out of the state is superseded and its payload
-/// free: none where the payload may belong to another key by now.
+/// The slot below which a dropped, decided record is superseded and its payload can be freed.
+/// `None` if the payload may belong to another key by now.
 pub(super) fn superseding(old: &KeyState, state: &KeyState) -> Option<Slot> {
     let relocated = |state: &KeyState| state.records().any(|held| held.kind() == Kind::Relocated);
     let (head, _) = state.head()?;

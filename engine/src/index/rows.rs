@@ -24,7 +24,7 @@ pub enum PayloadLocation {
 }
 
 impl PayloadLocation {
-    /// The entry that makes a payload stand here.
+    /// The journal entry that records this location for a payload.
     pub fn entry(&self, payload: PayloadId, origin: Origin) -> Entry {
         match self {
             Self::Journal { checksum, bytes } => {
@@ -40,12 +40,12 @@ impl PayloadLocation {
 pub struct StoredPayload {
     pub origin: Origin,
     pub place: PayloadLocation,
-    /// The mutation that put it there.
+    /// The mutation that stored the payload at this location.
     pub mutation: u64,
 }
 
 impl StoredPayload {
-    /// Bytes of the blocks that have to be read to verify it, about.
+    /// The approximate number of bytes read to verify the payload, in whole blocks.
     pub fn read_bytes(&self) -> u64 {
         let blocks = match &self.place {
             PayloadLocation::Journal { bytes, .. } => {
@@ -65,10 +65,10 @@ impl StoredPayload {
 /// A payload that is stored on this drive, referenced by a record, or both.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Payload {
-    /// The keys whose records name it, one for each record.
+    /// The keys whose records reference the payload, one for each record.
     pub names: SmallVec<Key, 1>,
     pub held: Option<StoredPayload>,
-    /// Nothing names it, and it is known to be no orphan.
+    /// Whether the payload is known to be relocated, and so is not an orphan even without references.
     pub is_relocated: bool,
 }
 
@@ -80,7 +80,7 @@ pub(super) fn table_of(state: &KeyState) -> Option<Table> {
     (!state.is_empty()).then(|| if state.is_purgeable() { Table::Spent } else { Table::Keys })
 }
 
-/// The tables by which keys are found, and whether one with such a state stands in them.
+/// The secondary tables of keys, each with whether a key in this state has a row there.
 pub(super) fn marks_of_key(state: &KeyState) -> [(Table, bool); 2] {
     let is_pending = state.head().is_some_and(|(_, record)| record.is_pending());
     [(Table::Unsettled, !state.is_settled()), (Table::Pending, is_pending)]
@@ -101,23 +101,23 @@ pub fn payload_of(row: Row<'_>) -> Result<PayloadId, MalformedEntry> {
     Ok(PayloadId(u128::from_be_bytes(*name)))
 }
 
-/// What the names in [`Table::Places`] begin with, of payloads in one segment.
+/// The prefix of the names in [`Table::Places`] for the payloads in one segment.
 pub fn segment_name(segment: u32) -> [u8; 4] {
     segment.to_be_bytes()
 }
 
-/// The lowest two bits of a payload's flags say where it stands; 0: it is not here.
+/// The lowest two bits of a payload's flags give its location; 0 means that it is not stored here.
 const IN_JOURNAL: u8 = 1;
 const PACKED: u8 = 2;
 const IN_RUNS: u8 = 3;
 const RELOCATED: u8 = 4;
-/// The first of its names is the key under which it was staged.
+/// The first key that references the payload is the one under which it was staged.
 const NAMED_BY_ORIGIN: u8 = 8;
-/// Beside [`PACKED`].
+/// Set only together with [`PACKED`].
 const MIRRORED: u8 = 16;
 
 impl Payload {
-    /// Whether there is nothing to say of it.
+    /// Whether the payload is neither stored nor referenced.
     pub(super) fn is_empty(&self) -> bool {
         self.names.is_empty() && self.held.is_none()
     }
@@ -146,7 +146,7 @@ impl Payload {
         marks
     }
 
-    /// The bytes of one that is stored in the journal are left to that.
+    /// Encodes the row. It omits the bytes of a payload that is stored in the journal.
     pub fn encode(&self, payload: PayloadId, out: &mut Vec<u8>) {
         let origin = self.held.as_ref().map(|held| &held.origin.key);
         let by_origin = origin.is_some() && self.names.first() == origin;

@@ -15,7 +15,7 @@ const SPARES_MAX: usize = 256;
 #[derive(Default, Debug)]
 pub(crate) struct Mutation {
     encoded: Vec<u8>,
-    /// Small payloads, and where they belong in that: they are copied once, into the batch.
+    /// Small payloads and their offsets in `encoded`. They are copied only once, into the batch.
     trailing: SmallVec<(usize, Bytes), 1>,
 }
 

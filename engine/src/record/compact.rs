@@ -12,7 +12,7 @@ use crate::units::{Incarnation, OperationId};
 /// Offsets of the header's four-byte words: version, kind, class and form; lineage and extension;
 /// parts; metadata length.
 const WORDS: [usize; 4] = [0, 92, 72, 88];
-/// And in a layout: codec and shards; unit; set and part; original length.
+/// The same offsets in a layout: codec and shards; unit; set and part; original length.
 const LAYOUT_WORDS: [usize; 4] = [24, 28, 32, 36];
 const WRONG: MalformedEntry = MalformedEntry("record");
 
@@ -43,7 +43,7 @@ impl Record {
         out.extend_from_slice(checksums);
     }
 
-    /// Passes over a record, and tells no more of it than this.
+    /// Skips a record, and returns only its kind and operation.
     #[inline]
     pub fn skim_compact(fields: &mut Fields<'_>) -> Result<(Kind, OperationId), MalformedEntry> {
         let (_tail, _origin) = (fields.counted()?, fields.counted()?);
@@ -104,7 +104,7 @@ impl Record {
     }
 }
 
-/// XORs what stands at `at`, which begins as zeros.
+/// XORs `with` into the bytes at `at`, which start as zeros.
 fn mix<const N: usize>(bytes: &mut [u8], at: usize, with: [u8; N]) {
     bytes[at..at + N].iter_mut().zip(with).for_each(|(byte, other)| *byte ^= other);
 }

@@ -30,11 +30,11 @@ const POLL_INTERVAL: Duration = Duration::from_micros(500);
 
 /// A source of work that the core drains when its doorbell rings.
 pub(super) trait Inbox {
-    /// Takes what is there, up to a bound; true if there may be more.
+    /// Handles a bounded amount of queued work. Returns true if more may remain.
     fn drain(&self) -> bool;
 }
 
-/// All that belongs to one core and never leaves it.
+/// The state that belongs to one core and never leaves it.
 pub(super) struct Core {
     pub(super) id: CoreId,
     pub(super) cpu: usize,
@@ -51,7 +51,7 @@ pub(super) struct Core {
 }
 
 impl Core {
-    /// Makes the core's own things on the thread that will run it.
+    /// Creates the core's state, on the thread that will run it.
     pub(super) fn new(
         id: CoreId,
         cpu: usize,
@@ -121,11 +121,11 @@ impl Core {
 
     pub(super) fn add_inbox(&self, inbox: Rc<dyn Inbox>) {
         self.inboxes.borrow_mut().push(inbox);
-        // Something may already be in it.
+        // The inbox may already hold messages.
         self.doorbell.ring();
     }
 
-    /// Looks at everything that may have rung the bell.
+    /// Checks every source that may have rung the doorbell.
     fn answer(&self) {
         self.tasks.take_remote_wakeups();
         self.rings.turn();

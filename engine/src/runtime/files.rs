@@ -32,7 +32,7 @@ pub const SET_ASIDE_PREFIX: &str = "basalt.reverted-";
 const FURTHER: &str = ".from-block-";
 /// The folder in a drive's directory that holds the old drive during a reshape.
 pub const PREVIOUS_FOLDER: &str = "basalt.previous";
-/// No drive is longer.
+/// The maximum length of a drive.
 const BLOCKS_MAX: BlockCount = BlockCount(1 << 50);
 /// Share of the space that is left to the file system itself, in percent.
 const SPARE_PERCENT: u64 = 5;
@@ -52,8 +52,8 @@ pub struct Growth {
     pub may_have_twin: bool,
 }
 
-/// The bytes that a drive can hold which has `held_bytes` now, on a file system with `free_bytes` that so many drives are
-/// `sharing`. The result stays the same while they all grow.
+/// The capacity of a drive that now holds `held_bytes`, on a file system with `free_bytes` and
+/// `sharing` drives. The result stays the same while they all grow.
 pub fn capacity_bytes(held_bytes: u64, free_bytes: u64, sharing: usize) -> u64 {
     capacity_beside(SPARE_PERCENT, held_bytes, free_bytes, sharing)
 }
@@ -132,16 +132,16 @@ pub struct DriveStorage {
     file_max: BlockCount,
     /// In order; the first begins at block 0.
     files: RefCell<Vec<Rc<DataFile>>>,
-    /// Up to the first gap.
+    /// The length up to the first gap.
     length: Cell<BlockCount>,
-    /// As of the last look at the file system.
+    /// The attainable length, as of the last measurement of the file system.
     length_max: Cell<BlockCount>,
     twin: Option<Twin>,
 }
 
 struct Twin {
     first_file: PathBuf,
-    /// It is the new drive, and has not been formatted yet.
+    /// Whether the twin is the new drive, and has not been formatted yet.
     is_expected: Cell<bool>,
     blocks: Cell<Option<BlockCount>>,
 }
@@ -320,7 +320,7 @@ impl DriveStorage {
         (file, limit)
     }
 
-    /// The parts of `bytes` bytes from `at` on: each with its file, its first block, and its place among the bytes.
+    /// Splits `bytes` bytes from `at` on by file. Each part has its file, its first block, and its byte range.
     fn parts(
         &self,
         at: BlockIndex,
@@ -372,7 +372,7 @@ impl DriveStorage {
     async fn measure_twin(&self) -> Option<BlockCount> {
         let twin = self.twin.as_ref()?;
         let path = twin.first_file.clone();
-        // If no thread can start, the last measurement stands.
+        // If no thread can start, the last measurement is kept.
         if let Ok(held) = self.runtime.spawn_blocking(move || held_bytes(&path)).await {
             twin.is_expected.update(|is_expected| is_expected && held.is_none());
             let held = held.or(twin.is_expected.get().then_some(0));

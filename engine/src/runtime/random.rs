@@ -21,7 +21,7 @@ impl Generator {
         for (word, bytes) in state.iter_mut().zip(seed.as_chunks::<8>().0) {
             *word = u64::from_le_bytes(*bytes);
         }
-        // The all-zero state is the only one that never leaves itself.
+        // Avoid the all-zero state, the only one in which the generator gets stuck.
         state[0] |= 1;
         Ok(Self { state: Cell::new(state) })
     }

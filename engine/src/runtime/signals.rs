@@ -21,7 +21,7 @@ pub struct Signals {
 #[derive(Default)]
 struct Shared {
     arrived: AtomicU32,
-    /// Of the core that waits, touched only when it begins to and when a signal comes.
+    /// The doorbell of the waiting core. It is accessed only when a wait begins and when a signal arrives.
     listener: Mutex<Option<Arc<Doorbell>>>,
 }
 
@@ -100,8 +100,8 @@ mod tests {
 
     const ROLE: &str = "BASALT_TEST_SIGNALS";
 
-    /// In a child, since signals are sent to processes. Its threads inherit that the signals are
-    /// blocked, as those of the server inherit it from `main`.
+    /// Runs in a child process, since signals are sent to processes. Its threads inherit the
+    /// blocked signals, as the server's threads inherit them from `main`.
     #[test]
     fn two_signals_are_two_wakeups_and_the_process_lives() {
         if std::env::var_os(ROLE).is_some() {

@@ -77,7 +77,7 @@ pub(super) enum Access {
     Write,
 }
 
-/// Which file it is.
+/// Identifies a file by device and inode.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct FileIdentity {
     device: u64,
@@ -376,7 +376,7 @@ impl Storage for DirectStorage {
         if is_file && answer.stx_size < length.bytes() {
             return Err(Error::Unavailable { reason: "its data file was truncated" });
         }
-        // A drive may tell its file's name and read, and hang at every write.
+        // A drive may answer metadata calls and reads, yet hang on every write.
         self.inner.ring.progress().await;
         Ok(())
     }
@@ -396,7 +396,7 @@ impl Storage for DirectStorage {
     }
 }
 
-/// Names the drive where an operator looks at threads: `io-` and its directory or device, as far as it fits.
+/// The thread name that shows an operator the drive: `io-` and its directory or device, truncated to fit.
 fn thread_name(path: &Path) -> String {
     let drive = if path.starts_with("/dev") { Some(path) } else { path.parent() };
     let name = drive.and_then(Path::file_name).unwrap_or_default();
@@ -431,7 +431,7 @@ fn open_file(
     options: &mut OpenOptions,
     access: Access,
 ) -> Result<(File, FileProperties)> {
-    // Of what is there already, O_EXCL concerns block devices only.
+    // For an existing path, O_EXCL affects only block devices.
     let file = options
         .custom_flags(libc::O_CLOEXEC | libc::O_EXCL)
         .open(path)

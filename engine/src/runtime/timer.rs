@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use crate::seam::Moment;
 
-/// Longer than any sleep that is meant; keeps the kernel's sums of times from overflowing.
+/// Longer than any intended sleep; keeps the kernel's time arithmetic from overflowing.
 const SLEEP_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 
 pub(super) fn now() -> Moment {

@@ -20,9 +20,9 @@ use super::doorbell::Doorbell;
 const TICK: Duration = Duration::from_millis(20);
 /// The interval while all cores sleep.
 const IDLE_TICK: Duration = Duration::from_millis(200);
-/// Failed checks in a row after which the log says so.
+/// The number of consecutive failed checks after which a warning is logged.
 const STUCK_AFTER_CHECKS: u32 = 50;
-/// Nobody else uses it, and without our doing it is ignored.
+/// No other code uses this signal, and it is ignored by default.
 const INTERRUPT: libc::c_int = libc::SIGURG;
 
 /// Starts the watching thread. It ends when all cores have.
@@ -75,8 +75,8 @@ impl WatchedCore {
     }
 }
 
-/// Ends the system call in which a thread of this process waits. A thread that has just ended, or
-/// its successor of the same number, takes no harm.
+/// Interrupts the system call in which a thread of this process waits. This is harmless if the
+/// thread has just ended, or if a new thread has its id.
 fn interrupt(thread: libc::pid_t) {
     // SAFETY: the signal has a handler that does nothing.
     unsafe { libc::syscall(libc::SYS_tgkill, libc::getpid(), thread, INTERRUPT) };
@@ -88,7 +88,7 @@ fn install_interrupt() -> io::Result<()> {
     // SAFETY: an all-zero action is a valid one.
     let mut action: libc::sigaction = unsafe { std::mem::zeroed() };
     action.sa_sigaction = do_nothing as extern "C" fn(libc::c_int) as libc::sighandler_t;
-    // Whatever can be continued after a signal is, so that nobody else sees it.
+    // Restartable system calls resume after the signal, so other code does not notice it.
     action.sa_flags = libc::SA_RESTART;
     // SAFETY: the action is valid and its handler safe at any time.
     let code = unsafe { libc::sigaction(INTERRUPT, &raw const action, std::ptr::null_mut()) };
@@ -122,8 +122,8 @@ mod tests {
     /// The defect is a race, so batches run until it has occurred.
     const BATCHES_WITHOUT_MAX: usize = 30;
 
-    /// Children with a preempt timer that fires about as soon as it is armed, each doing short
-    /// bursts of work. Without the kick some sleep for ever; with it none does.
+    /// Runs children with a preempt timer that fires about as soon as it is armed, each doing short
+    /// bursts of work. Without the watchdog's signal some sleep forever; with it none does.
     #[test]
     fn lost_wakeups_happen_and_the_kick_cures_them() {
         match std::env::var(ROLE).as_deref() {

@@ -1,7 +1,7 @@
 //! Keeps the blocks of a snapshot from being reused, and tells which blocks those are.
 //!
-//! A snapshot needs what was live when it was taken. That is still live, or was released since.
-//! Releases are recorded from a moment before, so that those which were not durable yet count too.
+//! A snapshot needs the blocks that were live when it was taken. They are still live, or were released
+//! since. Recording of releases starts slightly earlier, to include those that were not durable yet.
 
 use std::collections::BTreeMap;
 
@@ -9,9 +9,9 @@ use super::Segments;
 use crate::format::{Extent, Span, StoredLocation};
 use crate::units::{BLOCK_BYTES, BlockCount, BlockIndex};
 
-/// The record takes about 2 MiB at this length. Beyond it, segments are copied whole.
+/// The most releases recorded, which take about 2 MiB. Beyond that, segments are copied whole.
 const RELEASES_MAX: usize = 1 << 16;
-/// A segment of which less than its filled part divided by this is dead is copied whole.
+/// A segment is copied whole if less than `1 / DEAD_DIVISOR` of its filled part is dead.
 const DEAD_DIVISOR: u64 = 16;
 /// Shorter gaps are copied too, which keeps the list of extents short.
 const GAP_BLOCKS_MIN: u64 = 8;
@@ -88,8 +88,8 @@ impl Segments {
         Some((self.whole(index), is_sparse))
     }
 
-    /// The extents of `segment` that the snapshot needs. `live` has all that stayed live while it
-    /// was collected, or is `None` if that is not known.
+    /// The extents of `segment` that the snapshot needs. `live` has all spans that stayed live
+    /// while it was collected, or is `None` if they are unknown.
     pub(crate) fn snapshot_extents(&self, segment: Extent, live: Option<Vec<Span>>) -> Vec<Extent> {
         let index = self.segment_of(segment.start).expect("it was taken from the table");
         let held = Extent { start: segment.start, length: BlockCount(self.table[index].held) };

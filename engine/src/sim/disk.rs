@@ -54,13 +54,13 @@ pub(super) struct State {
     faults: Faults,
     latency: Latency,
     transfers: TransferQueue,
-    /// Names the opening whose operations count. Grows.
+    /// The number of the current opening, the only one whose operations count. It only increases.
     opening: u64,
     /// Operations of openings up to this one never complete: the power was cut.
     cut_through: u64,
     pub(super) writes: WriteId,
     condition: Condition,
-    /// What the next writes to complete do, in that order, each the next within its blocks.
+    /// The faults to inject into the next writes that complete, in order. Each hits the next write within its blocks.
     write_fates: VecDeque<(Range<u64>, WriteFault)>,
     parked: Vec<StalledOperation>,
     recorded: Option<(Medium, Vec<Step>)>,
@@ -103,7 +103,7 @@ struct StalledOperation {
 }
 
 impl SimDisk {
-    /// An empty disk that can grow to `length_max`. What it does by chance is drawn from `seed`.
+    /// An empty disk that can grow to `length_max`. Its random behaviour derives from `seed`.
     pub fn new(seed: u64, length_max: BlockCount) -> Self {
         Self::with_medium(seed, length_max.0, Medium::default())
     }
@@ -132,8 +132,8 @@ impl SimDisk {
         Self { state: Rc::new(RefCell::new(state)) }
     }
 
-    /// Opens the disk. An earlier opening ends: its process is dead, what it had in flight lands
-    /// in part.
+    /// Opens the disk. An earlier opening ends as if its process had died: its writes in flight are
+    /// partly applied.
     pub fn open(&self, runtime: &SimRuntime) -> SimStorage {
         let state = &mut *self.state.borrow_mut();
         state.scatter_in_flight();
@@ -147,7 +147,7 @@ impl SimDisk {
         SimStorage::new(self.clone(), runtime.clone(), opening)
     }
 
-    /// Cuts the power: see `medium` for what is left.
+    /// Cuts the power. `medium` describes which data survives.
     pub fn power_cut(&self) {
         let parked = {
             let state = &mut *self.state.borrow_mut();
@@ -168,7 +168,7 @@ impl SimDisk {
     pub fn limit_first_file(&self, length: BlockCount) {
         self.state.borrow_mut().first_file_max = length.0;
     }
-    /// Without discards it is like a data file: what is not needed any more stays until it is overwritten.
+    /// Without discards the disk is like a data file: freed blocks keep their content until they are overwritten.
     pub fn set_discards(&self, discards: bool) {
         self.state.borrow_mut().discards = discards;
     }
@@ -211,7 +211,7 @@ impl SimDisk {
     pub fn fail_flushes(&self, count: u32) {
         self.state.borrow_mut().condition.flushes_to_fail = count;
     }
-    /// The next write to complete is acknowledged and leaves nothing.
+    /// The next write to complete is acknowledged but not stored.
     pub fn lose_next_write(&self) {
         self.lose_next_write_in(0..u64::MAX);
     }
@@ -231,7 +231,7 @@ impl SimDisk {
     pub fn pending_write_faults(&self) -> usize {
         self.state.borrow().write_fates.len()
     }
-    /// Nothing is lost or misdirected on purpose any more.
+    /// Cancels the pending lost and misdirected writes.
     pub fn clear_write_faults(&self) {
         self.state.borrow_mut().write_fates.clear();
     }
@@ -239,14 +239,14 @@ impl SimDisk {
     pub fn rot(&self, block: u64, bit: usize) {
         self.state.borrow_mut().apply(Step::Rot { at: block, bit });
     }
-    /// The machine has no more than this to grow by; `None` lifts the limit.
+    /// Limits the free space into which the disk can grow; `None` lifts the limit.
     pub fn limit_free(&self, blocks: Option<u64>) {
         self.state.borrow_mut().condition.free_max = blocks;
     }
     pub fn set_read_only(&self, is_read_only: bool) {
         self.state.borrow_mut().condition.is_read_only = is_read_only;
     }
-    /// Writes find no space, also where there was some before: a thin volume has run full.
+    /// Makes writes fail for lack of space, even to allocated blocks, as on a full thin volume.
     pub fn set_out_of_space(&self, is_out_of_space: bool) {
         self.state.borrow_mut().condition.is_out_of_space = is_out_of_space;
     }
@@ -286,7 +286,7 @@ impl SimDisk {
         state.opening += 1;
     }
 
-    /// The storage loses everything behind `length`, as a file that is cut short. The opening ends.
+    /// Drops all blocks from `length` on, like a truncated file. The opening ends.
     pub fn truncate(&self, length: BlockCount) {
         let state = &mut *self.state.borrow_mut();
         state.scatter_in_flight();
@@ -323,7 +323,7 @@ impl SimDisk {
         self.state.borrow().counts
     }
 
-    /// What a read of the block would find, faults aside.
+    /// The content that a read of the block would return, ignoring faults.
     pub fn peek(&self, block: u64) -> Box<Block> {
         Box::new(*bytes_of(&self.state.borrow().medium.visible(block)))
     }
@@ -337,12 +337,12 @@ impl SimDisk {
         self.state.borrow().medium.copied_blocks()
     }
 
-    /// From now on every step is kept.
+    /// Starts recording every step.
     pub fn record(&self) {
         let state = &mut *self.state.borrow_mut();
         state.recorded = Some((state.medium.clone(), Vec::new()));
     }
-    /// The point at which the recording stands.
+    /// The current point of the recording.
     pub fn recorded(&self) -> usize {
         self.state.borrow().recorded.as_ref().map_or(0, |(_, steps)| steps.len())
     }
@@ -364,7 +364,7 @@ impl SimDisk {
                 state.condition.is_stalled = true;
             }
             if state.condition.is_stalled {
-                // What is parked may be due again after a power cut, so the opening is asked again.
+                // The power may be cut while the operation is stalled, so check the opening again on release.
                 let again = move |disk: &Self| {
                     if opening > disk.state.borrow().cut_through {
                         end(disk);
@@ -408,7 +408,7 @@ impl State {
         }
     }
 
-    /// The device went away under the write.
+    /// Ends a write whose device disappeared while it was in flight.
     pub(super) fn abandon_write(&mut self, id: WriteId) {
         if self.medium.is_in_flight(id) {
             let seed = self.prng.next_u64();

@@ -6,8 +6,8 @@
 //! seed have the same hash, or the run is not deterministic.
 //!
 //! Tasks belong to groups (a core; a node with its cores below it). Stopping a group drops its
-//! tasks immediately, as a crash does; pausing it lets them wait, whatever wakes them, as SIGSTOP
-//! does. Events belong to the world: they are devices and wires, and go on.
+//! tasks immediately, as a crash does. Pausing it suspends them even if they are woken, as SIGSTOP
+//! does. Events belong to no group: they model devices and the network, and keep running.
 //!
 //! A panic in a task is a failed test: it unwinds through the run, it is not caught as in
 //! production.
@@ -82,7 +82,7 @@ impl Simulation {
         self.world.now()
     }
 
-    /// What happened so far, in one number.
+    /// A hash of all polls and events so far.
     pub fn event_hash(&self) -> u64 {
         self.world.state.borrow().hash
     }
@@ -182,7 +182,7 @@ struct State {
     runnable: Vec<TaskId>,
     /// Tasks of paused groups that were woken.
     held: Vec<TaskId>,
-    /// By time, then by age.
+    /// Ordered by time, then by age.
     events: BTreeMap<EventId, Event>,
     event_count: u64,
     groups: Vec<Group>,
@@ -213,7 +213,7 @@ enum Event {
 
 enum Step {
     Taken,
-    /// The next event lies beyond the deadline; time stands at the deadline.
+    /// The next event lies beyond the deadline; the clock is now at the deadline.
     Beyond,
     Idle,
 }

@@ -12,9 +12,9 @@ use crate::seam::Moment;
 pub struct Faults {
     /// A block of the range becomes unreadable until it is written again.
     pub read_error_ppm: u32,
-    /// The write fails and leaves a part of itself.
+    /// The write fails and is partly applied.
     pub write_error_ppm: u32,
-    /// The flush fails and the device forgets what it had cached; the next flush succeeds.
+    /// The flush fails and the device drops its cache; the next flush succeeds.
     pub flush_failure_ppm: u32,
     /// The write is acknowledged and never lands.
     pub lost_write_ppm: u32,
@@ -31,7 +31,7 @@ pub struct Faults {
 pub struct Latency {
     pub read: Range<Duration>,
     pub write: Range<Duration>,
-    /// Also what a durable write takes beyond a cached one.
+    /// Also the extra time that a durable write takes over a cached one.
     pub flush: Range<Duration>,
     /// The chance in a million that an operation takes `slow` longer.
     pub slow_ppm: u32,

@@ -6,10 +6,10 @@
 //! blocks at that moment. A flush makes durable what had completed when it was called. A read sees
 //! the cache over the durable blocks; where a write is in flight it sees, sector by sector, either.
 //!
-//! **Power cut.** Of every block that has writes which are not durable, each on its own, any of its
-//! contents since it was last durable is left: the newest, an older one, or a torn mixture in which
-//! each sector of 512 bytes comes from any of them. A write in flight counts like one in the cache,
-//! a durable one too, and the blocks of one write survive independently.
+//! **Power cut.** Each block with writes that are not durable independently keeps any of its
+//! contents since it was last durable: the newest, an older one, or a torn mixture in which each
+//! 512-byte sector comes from any of them. A write in flight counts like one in the cache, even if
+//! it is a durable write, and the blocks of one write survive independently.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -18,7 +18,7 @@ use super::Prng;
 use super::image::{Block, Content, Image, bytes_of};
 use crate::units::BLOCK_BYTES;
 
-/// What a power cut leaves whole or not at all, in bytes.
+/// The unit that a power cut keeps or loses atomically, in bytes.
 pub(super) const SECTOR_BYTES: usize = 512;
 
 /// Names a write from its submission to its end.
@@ -40,7 +40,7 @@ pub(super) enum Step {
         id: WriteId,
         at: u64,
     },
-    /// The write ends and leaves nothing.
+    /// The write ends without storing any data.
     Lose {
         id: WriteId,
     },
@@ -53,7 +53,7 @@ pub(super) enum Step {
     Flush {
         covers: u64,
     },
-    /// A flush fails: what becomes of the cache is drawn, and the device forgets about it.
+    /// A flush fails: a random part of the cache survives, and the device drops the cache.
     FlushFailed {
         seed: u64,
     },
@@ -84,19 +84,19 @@ pub(super) struct Write {
     pub(super) is_durable: bool,
 }
 
-/// What a power cut leaves of the writes that are not durable.
+/// Which of the writes that are not durable survive a power cut.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Subset {
     Nothing,
     Everything,
-    /// Each block's content is drawn, and so are the odds.
+    /// Each block's content is chosen at random, and so are the probabilities.
     Drawn(u64),
 }
 
 #[derive(Clone, Default)]
 pub(super) struct Medium {
     durable: Image,
-    /// For each block, what was written since it was last made durable, oldest first.
+    /// For each block, the contents written since it was last made durable, oldest first.
     cached: BTreeMap<u64, Vec<Version>>,
     in_flight: BTreeMap<WriteId, Write>,
     /// Writes that have completed.
@@ -141,7 +141,7 @@ impl Medium {
             None => self.durable.get(at),
         }
     }
-    /// Blocks whose content after a power cut is open.
+    /// The number of blocks whose content after a power cut is uncertain.
     pub(super) fn open_blocks(&self) -> usize {
         let in_flight = self.in_flight.values().map(|write| write.blocks.len()).sum::<usize>();
         self.cached.len() + in_flight
@@ -196,7 +196,7 @@ impl Medium {
         }
     }
 
-    /// What a power cut at this moment leaves.
+    /// The medium as a power cut at this moment would leave it.
     pub(super) fn after_power_cut(&self, subset: Subset) -> Self {
         let mut prng = match subset {
             Subset::Drawn(seed) => Prng::new(seed),
@@ -222,8 +222,8 @@ impl Medium {
         Self { durable, length: self.length.max(grown), ..Self::default() }
     }
 
-    /// For each block that is open: its durable content, then every later one, oldest first.
-    /// Writes in flight may land in any order.
+    /// For each block whose content is uncertain: its durable content, then every later one, oldest
+    /// first. Writes in flight may land in any order.
     fn open_contents(&self, prng: &mut Prng) -> BTreeMap<u64, Vec<Content>> {
         let mut open: BTreeMap<u64, Vec<Content>> = BTreeMap::new();
         let start = |at: &u64| vec![self.durable.get(*at)];

@@ -1,5 +1,5 @@
-//! A simulated core: the seams [`Clock`], [`Random`], [`Spawn`] and [`SpawnBlocking`] for one group of tasks, and the
-//! draws that simulated devices and wires are made of.
+//! A simulated core: implements [`Clock`], [`Random`], [`Spawn`] and [`SpawnBlocking`] for one
+//! group of tasks, and provides the random values for simulated devices and networks.
 //!
 //! Monotonic time is the world's and the same for all. Wall time is the group's own: it can be
 //! off, drift and jump.
@@ -46,13 +46,13 @@ impl SimRuntime {
     pub fn subgroup(&self) -> Self {
         Self::new(self.world.clone(), Some(self.group))
     }
-    /// Drops all tasks of this group and of the groups below it, where they stand, as the death
-    /// of their process does. What they still spawn or ask of a disk is ignored.
+    /// Drops all tasks of this group and of the groups below it immediately, as the death of their
+    /// process does. Any tasks they still spawn and disk operations they start are ignored.
     pub fn stop(&self) {
         self.world.stop(self.group);
     }
-    /// Nothing of this group and of the groups below it runs until [`Self::resume`], as after
-    /// SIGSTOP. Clocks and devices go on, and what they wake runs then.
+    /// Suspends this group and the groups below it until [`Self::resume`], as SIGSTOP does. Clocks
+    /// and devices keep running, and the tasks that they wake run after the pause.
     pub fn pause(&self) {
         self.world.set_paused(self.group, true);
     }
@@ -95,7 +95,7 @@ impl SimRuntime {
         self.world.with_wall(self.group, |wall, _| wall.node.clone())
     }
 
-    /// Runs `event` after `delay`, whatever becomes of this group: what devices and wires do.
+    /// Runs `event` after `delay`, even if this group is stopped or paused. It models devices and networks.
     pub fn schedule(&self, delay: Duration, event: impl FnOnce() + 'static) {
         self.world.run_at(self.world.now().plus(delay), Box::new(event));
     }
@@ -152,7 +152,7 @@ impl Spawn for SimRuntime {
 }
 
 impl SpawnBlocking for SimRuntime {
-    /// At once: no virtual time passes while something computes.
+    /// Runs `work` at once: computation takes no virtual time.
     async fn spawn_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,

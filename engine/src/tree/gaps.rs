@@ -6,7 +6,7 @@
 use super::scan::successor_name;
 use super::{Subject, Table};
 
-/// Every row that is set is compared with all of them.
+/// The most gaps kept. Every row that is set is compared with all of them.
 const GAPS_MAX: usize = 16;
 
 #[derive(Default)]
@@ -14,23 +14,23 @@ pub(super) struct Gaps(Vec<Gap>);
 
 #[derive(Clone)]
 pub(super) struct Gap {
-    /// A bit for each.
+    /// One bit for each table.
     tables: u16,
     from: Subject,
-    /// The first name behind it.
+    /// The first name after the gap.
     until: Subject,
-    /// That it saves, about.
+    /// The approximate number of rows that the gap lets a scan skip.
     rows: usize,
 }
 
 impl Gap {
-    /// One that begins at `from`, and has nothing yet.
+    /// An empty gap that begins at `from`.
     pub(super) fn at(tables: &[Table], from: &[u8]) -> Self {
         let tables = tables.iter().map(|table| 1 << *table as u8).sum();
         Self { tables, from: from.into(), until: from.into(), rows: 0 }
     }
 
-    /// The next row has this name, and is gone.
+    /// Extends the gap over the next row, which is deleted and has this name.
     pub(super) fn take_in(&mut self, name: &[u8]) {
         self.until.clear();
         self.until.extend_from_slice_copy(name);
@@ -38,7 +38,7 @@ impl Gap {
         self.rows += 1;
     }
 
-    /// All before `until` is gone, in about so many rows.
+    /// Extends the gap to `until`. It then covers about `rows` deleted rows.
     pub(super) fn up_to(self, until: Subject, rows: usize) -> Self {
         Self { until, rows, ..self }
     }
@@ -49,12 +49,12 @@ impl Gap {
 }
 
 impl Gaps {
-    /// Where the gap ends in which `begun` stands.
+    /// The end of the known gap that overlaps or adjoins `begun`, if any.
     pub(super) fn end_of(&self, begun: &Gap) -> Option<&[u8]> {
         self.0.iter().find(|gap| gap.touches(begun)).map(|gap| &gap.until[..])
     }
 
-    /// Joins `gap` with those that it touches. Alone, it is kept if it has `rows_min`.
+    /// Merges `gap` with the gaps that it touches. If it touches none, it is kept only if it has `rows_min` rows.
     pub(super) fn note(&mut self, mut gap: Gap, rows_min: usize) {
         let mut is_kept = gap.rows >= rows_min;
         while let Some(at) = self.0.iter().position(|other| other.touches(&gap)) {
@@ -67,7 +67,7 @@ impl Gaps {
         }
     }
 
-    /// `subject` has a value from now on.
+    /// Splits the gaps that contain `subject`, which has a value from now on.
     pub(super) fn split_at(&mut self, subject: &[u8]) {
         let (table, name) = (1 << subject[0], &subject[1..]);
         let has_it =
@@ -80,7 +80,7 @@ impl Gaps {
         }
     }
 
-    /// In place of the one that saves least, if need be.
+    /// Stores `gap`. If the cache is full, it replaces the gap with the fewest rows.
     fn keep(&mut self, gap: Gap) {
         if gap.rows == 0 || gap.from == gap.until {
             return;

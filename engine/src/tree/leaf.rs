@@ -8,7 +8,7 @@ use super::page::Page;
 use super::{Row, Table};
 use crate::encoding::{Fields, MalformedEntry, put_length_prefixed, put_number, read_u32};
 
-/// From one row that is whole to the next.
+/// The number of rows from one restart point to the next.
 const ROWS_APART: usize = 16;
 /// Most subjects and values are shorter.
 const ROW_BYTES: usize = 256;
@@ -21,7 +21,7 @@ const WRONG: MalformedEntry = MalformedEntry("row");
 #[derive(Default)]
 pub struct Writer {
     body: Vec<u8>,
-    /// Where the rows stand that are whole.
+    /// The offsets of the restart points.
     wholes: Vec<u32>,
     rows: usize,
     balance: i64,
@@ -60,7 +60,7 @@ impl Writer {
     pub fn is_empty(&self) -> bool {
         self.rows == 0
     }
-    /// Of the body, were it ended now.
+    /// The length of the body if the page ended now.
     pub fn bytes(&self) -> usize {
         self.body.len() + 4 * self.wholes.len() + 4
     }
@@ -81,21 +81,21 @@ impl Writer {
     }
 }
 
-/// Bytes with which both begin.
+/// The length of the common prefix.
 pub(super) fn shared(one: &[u8], other: &[u8]) -> usize {
     let words = one.as_chunks::<8>().0.iter().zip(other.as_chunks::<8>().0);
     let same = 8 * words.take_while(|(one, other)| one == other).count();
     same + one[same..].iter().zip(&other[same..]).take_while(|(one, other)| one == other).count()
 }
 
-/// Where the rows of a body end, and where those stand that are whole.
+/// The end of the rows in a body, and the offsets of its restart points.
 fn parts(body: &[u8]) -> Result<(usize, &[[u8; 4]]), MalformedEntry> {
     let count_at = body.len().checked_sub(4).ok_or(WRONG)?;
     let end = count_at.checked_sub(4 * read_u32(body, count_at) as usize).ok_or(WRONG)?;
     Ok((end, body[end..count_at].as_chunks().0))
 }
 
-/// Of all rows of a leaf.
+/// The sum of the balances of a leaf's rows.
 pub(super) fn balance(page: &Page) -> Option<i16> {
     let (end, _) = parts(page.body()).ok()?;
     balance_of(&page.body()[..end]).ok()?.try_into().ok()
@@ -131,13 +131,13 @@ pub(super) fn may_have(leaf: &Rc<Page>, salt: u64, hash: u64) -> Result<bool, Ma
     Ok(hashes.binary_search(&(hash as u16)).is_ok())
 }
 
-/// A place among the rows of a page.
+/// A position among the rows of a page.
 pub struct Cursor {
     page: Rc<Page>,
-    /// Where the next row stands, and where the last one ends.
+    /// The offset of the next row, and the end of the last one.
     next: usize,
     end: usize,
-    /// Empty behind the last row.
+    /// Empty after the last row.
     subject: Vec<u8>,
     value: Vec<u8>,
     flags: usize,
@@ -152,7 +152,7 @@ impl Cursor {
         while !wholes.is_empty() {
             let middle = wholes.len() / 2;
             let at = u32::from_le_bytes(wholes[middle]) as usize;
-            // A whole row begins with a zero.
+            // A restart point begins with a zero, the length of its shared prefix.
             if Fields::of(body.get(at + 1..end).ok_or(WRONG)?).counted()? <= subject {
                 (next, wholes) = (at, &wholes[middle + 1..]);
             } else {
@@ -177,7 +177,7 @@ impl Cursor {
         })
     }
 
-    /// Of the rows up to its own, that included.
+    /// The sum of the balances of the rows up to and including the current one.
     pub(super) fn balance(&self) -> Result<i64, MalformedEntry> {
         balance_of(&self.page.body()[..self.next])
     }

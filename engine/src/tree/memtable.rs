@@ -9,14 +9,14 @@ use std::collections::{BTreeMap, btree_map};
 use super::bundle::Bundle;
 use super::{Row, Subject, Table};
 
-/// Memory of a row beside its bytes: its spot, room to grow, its share of the bundle, and what allocations round up.
+/// The memory overhead of a row: its position entry, spare capacity, its share of the bundle, and allocator rounding.
 pub const ROW_BYTES: u64 = 112;
 
 #[derive(Default)]
 pub struct Memtable {
-    /// Apart, so that the small ones, in which rows come and go, are soon searched.
+    /// One map per table, so that the small tables, whose rows change often, are fast to search.
     tables: [BTreeMap<Bound, Bundle>; Table::ALL.len()],
-    /// Of subjects and values.
+    /// The total bytes of subjects and values.
     bytes: u64,
     rows: u64,
     shadowing: u64,
@@ -133,17 +133,17 @@ impl Memtable {
         }
     }
 
-    /// Memory that it takes. It takes less in a run.
+    /// The memtable's memory use. Its rows take less space in a run.
     pub fn memory_bytes(&self) -> u64 {
         self.bytes + self.rows * ROW_BYTES
     }
 
-    /// Rows that make garbage of one in a run.
+    /// The number of rows that shadow a row in a run, and so make it garbage.
     pub fn shadowing(&self) -> u64 {
         self.shadowing
     }
 
-    /// Forgets some `count` rows. Returns whether there may be more.
+    /// Drops about `count` rows. Returns whether more may remain.
     pub fn forget(&mut self, mut count: usize) -> bool {
         let tables = self.tables.iter_mut();
         tables.flat_map(|bundles| std::iter::from_fn(|| bundles.pop_first())).any(|(_, bundle)| {
@@ -158,7 +158,7 @@ mod tests {
     use super::*;
     use crate::sim::Prng;
 
-    /// Names of few letters begin alike, and end where others go on with zeros.
+    /// Names from a small alphabet share prefixes, and some end where others continue with zeros.
     #[test]
     fn a_memtable_behaves_like_an_ordered_map() {
         let (mut memtable, mut model) = (Memtable::default(), BTreeMap::new());

@@ -14,40 +14,40 @@ use crate::encoding::MalformedEntry;
 
 /// Rows per batch, which take a few hundred microseconds.
 pub const ROWS_AT_ONCE: usize = 512;
-/// Rows that could be passed in the time of a seek.
+/// The cost of a seek, in rows that could be scanned in the same time.
 const ROWS_OF_SEEK: usize = 8;
-/// Rows that a name takes which is gone, at most as a rule. A go that has met nothing else has found a gap.
+/// The usual maximum of rows (one per layer) for a deleted name. A batch that met only such rows has found a gap.
 const LAYERS_OF_GONE: usize = 4;
 
 /// The visitor's instruction to the scan.
 pub enum Step {
     Next,
-    /// The first row that is not before this name.
+    /// Continue at the first row that is not before this name.
     Seek(Subject),
-    /// Nothing; the scan stays before the row.
+    /// Stop; the scan stays before the current row.
     Stop,
 }
 
 pub type Visit<'a> = dyn FnMut(Row<'_>) -> Result<Step, MalformedEntry> + 'a;
 
 enum ScanScope {
-    /// By their names. No name has a value in two of them.
+    /// These tables, ordered by name. No name has a value in two of them.
     Tables(SmallVec<Table, 2>),
-    /// By their subjects, all rows of the runs that are merged into this one.
+    /// All rows of the runs that are merged into this run, ordered by subject.
     Sources(usize),
 }
 
 pub struct Scan {
     over: ScanScope,
-    /// Where it goes on; `None` at its end.
+    /// The position at which the scan resumes; `None` at its end.
     from: Option<Vec<u8>>,
-    /// It ends where names do not begin with this.
+    /// The scan ends at the first name without this prefix.
     within: Subject,
-    /// `None`: it makes none.
+    /// `None` if the scan does not skip deleted rows.
     skips: Option<SkipState>,
-    /// Whether it goes on past pages that cannot be read.
+    /// Whether the scan continues past unreadable pages.
     is_lenient: bool,
-    /// The last subject of the pages that it has passed so.
+    /// The last subject of the unreadable pages that the scan has passed.
     lost_until: Option<Subject>,
     pub at_once: usize,
     pub lent: PinnedPages,
@@ -63,12 +63,12 @@ impl Scan {
         Self::new(ScanScope::Tables(tables.into()), from)
     }
 
-    /// From behind a name on, or from the beginning.
+    /// A scan that starts after `name`, or at the beginning.
     pub fn after(tables: &[Table], name: Option<&[u8]>) -> Self {
         Self::of(tables, &name.map(successor_name).unwrap_or_default())
     }
 
-    /// What is still to be merged into run `number`.
+    /// A scan of the rows that are still to be merged into run `number`.
     pub fn of_merge(number: usize) -> Self {
         Self::new(ScanScope::Sources(number), &[])
     }
@@ -98,7 +98,7 @@ impl Scan {
         Self { skips: Some(SkipState::default()), ..self }
     }
 
-    /// Whether others may want the pages that are read for it: those of a merge are about to go.
+    /// Whether the pages read for this scan may serve other readers. A merge's pages are about to be retired.
     pub fn shares_pages(&self) -> bool {
         matches!(self.over, ScanScope::Tables(_))
     }
@@ -108,7 +108,7 @@ impl Scan {
         self.from.as_deref().map(Subject::from)
     }
 
-    /// It goes on past pages that cannot be read. Within their ranges it misses rows, and may show outdated ones.
+    /// Makes the scan continue past unreadable pages. Within their ranges it misses rows, and may show outdated ones.
     #[must_use]
     pub fn lenient(self) -> Self {
         Self { is_lenient: true, ..self }
@@ -159,7 +159,7 @@ impl Source<'_> {
         }
     }
 
-    /// By which its row is ordered.
+    /// The sort key of the source's current row.
     #[inline]
     fn place(&self) -> &[u8] {
         &self.row().expect("it has not ended").subject[usize::from(self.table.is_some())..]
@@ -203,7 +203,7 @@ impl Source<'_> {
     }
 }
 
-/// At `subject` in piece `number`, unless the run or the table has ended before that.
+/// Moves to `subject` in piece `number`, unless the run or the table ends before that.
 fn enter(
     run: &Run,
     number: usize,
@@ -220,7 +220,7 @@ fn enter(
 struct MergeCursor<'a> {
     /// Table by table, the newest layer first.
     sources: Vec<Source<'a>>,
-    /// Those that have not ended, by place and then by number, the least last.
+    /// The sources that have not ended, by sort key and then by number, the smallest last.
     order: Vec<usize>,
 }
 
@@ -234,7 +234,7 @@ impl MergeCursor<'_> {
         }
     }
 
-    /// The next place, what counts there, and how many sources say something of it.
+    /// The next sort key, the row that wins there, and the number of sources that have a row for it.
     fn next(&self) -> Option<(&[u8], Row<'_>, usize)> {
         let mut sources = self.order.iter().rev().map(|number| &self.sources[*number]);
         let newest = sources.next()?;
@@ -300,7 +300,7 @@ impl Tree {
             front.line_up(number);
         }
         if scan.lent.pages() > 2 * BLOCKS_AT_ONCE as usize * front.sources.len() {
-            // Seeks have left them behind.
+            // Seeks have moved past the pinned pages.
             scan.lent = PinnedPages::default();
         }
         let mut done = 0;

@@ -97,7 +97,7 @@ async fn lost_payloads(drive: &Rc<SimDrive>) -> BTreeSet<u128> {
     lost
 }
 
-/// What each written block is, and the objects that have bytes in it.
+/// The role of each written block, and the objects that have bytes in it.
 fn blocks_of(disk: &SimDisk) -> BTreeMap<u64, (&'static str, BTreeSet<u128>)> {
     let (regions, index, manifest, payloads) = inspect(disk, async |drive| {
         let payloads = drive.payloads(None, usize::MAX).await.expect("it is whole");

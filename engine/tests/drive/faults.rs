@@ -63,7 +63,7 @@ fn a_failed_journal_write_fences_the_drive() {
     });
 }
 
-/// A batch that found no space may have landed all the same: "full" would say that nothing was taken.
+/// A batch that failed for lack of space may still be stored, but "full" would claim that it had no effect.
 #[test]
 fn a_journal_write_without_space_is_reported_as_a_failure_and_not_as_full() {
     let disk = formatted_disk(6);
@@ -104,7 +104,7 @@ fn a_write_error_in_a_segment_fails_the_shard_alone() {
     });
 }
 
-/// Whenever that is: an operator is told to empty a damaged drive.
+/// This must hold at any moment of the opening, because an operator is told to empty a damaged drive.
 #[test]
 fn a_drive_that_goes_away_while_it_is_opened_is_not_damaged() {
     let disk = formatted_disk(5);
@@ -142,7 +142,7 @@ fn a_torn_journal_tail_is_tolerated_and_corruption_before_it_is_damage() {
         }
         idle(&runtime).await;
     });
-    // Five batches, the first with the start of the process in it, and the mark.
+    // Five batches, the first of which records the process start, and the journal's idle mark.
     let rotten = |at: u64| {
         let rotten = formatted_disk(4);
         with_drive(&rotten, 1, |drive, runtime| async move {
@@ -159,7 +159,7 @@ fn a_torn_journal_tail_is_tolerated_and_corruption_before_it_is_damage() {
     for at in 0..5 {
         assert!(corrupt(damage_of(&rotten(at))), "batch {at} rotted");
     }
-    // The mark holds nothing: that it was lost is no loss.
+    // The idle mark holds no data, so losing it is not damage.
     let marked = rotten(5);
     assert_eq!(damage_of(&marked), None);
     // A block that cannot be read where the next batch belongs might be one that was durable.
@@ -340,7 +340,7 @@ fn a_corrupt_payload_is_detected_when_it_is_read_or_verified() {
         assert!(matches!(drive.handle(mark_corrupt).await, Reply::Done));
         let holds = drive.handle(Request::Holds { payloads: vec![PayloadId(4)] }).await;
         assert!(matches!(holds, Reply::Holds(holds) if holds == [false]));
-        // Another one takes its place.
+        // A newly staged shard replaces the corrupt one.
         stage_run(&drive, PayloadId(4), &key("run"), OperationId(4), 5).await;
         check_run(&drive, PayloadId(4), 5).await;
     });

@@ -140,7 +140,7 @@ fn a_relocated_payload_stays_until_it_is_released() {
     });
 }
 
-/// Whoever opens a bucket again and is relieved meanwhile opens nothing, however late it is heard.
+/// An operation whose claim was superseded cannot reopen the bucket, however late its request arrives.
 #[test]
 fn only_the_latest_claimant_of_a_closing_can_reopen_the_bucket() {
     let disk = formatted_disk(15);
@@ -164,7 +164,7 @@ fn only_the_latest_claimant_of_a_closing_can_reopen_the_bucket() {
         assert!(done(reopen(late)).await, "it is open");
         assert!(done(Request::CloseBucket { incarnation }).await);
         assert!(!done(reopen(next)).await, "a claim is good for one closing");
-        // As nodes of earlier releases ask.
+        // Nodes of earlier releases send no `by`.
         assert!(done(Request::ReopenBucket { incarnation, by: None }).await);
     });
 }
@@ -246,7 +246,7 @@ fn a_listing_groups_by_delimiter_and_skips_certified_tombstones() {
             forwarded: false,
             limit,
         };
-        // A tombstone that is not certified may not be one: it is listed.
+        // An uncertified tombstone may not be decided, so its key is listed.
         let flat = with("", None, 2);
         assert_eq!(list(&drive, flat.clone()).await, names);
         settle(&drive, "b", Slot::first(0).next(), 30).await;
@@ -535,14 +535,14 @@ fn reopening_an_unsealed_shard_discards_its_runs() {
         assert!(matches!(seal().await, Reply::Failed(_)), "the first run is forgotten");
         assert!(matches!(write(0, 256).await, Reply::Done));
         assert!(matches!(seal().await, Reply::Done));
-        // Once it is whole, it stays.
+        // Once the shard is sealed, opening it again does not discard it.
         assert!(matches!(open().await, Reply::Done));
         let holds = drive.handle(Request::Holds { payloads: vec![payload] }).await;
         assert!(matches!(holds, Reply::Holds(holds) if holds == [true]));
     });
 }
 
-/// Whoever serves a drive moves these to the heap, for each read of a small object and each write.
+/// A drive's caller moves these futures to the heap, for each read of a small object and each write.
 #[test]
 fn the_futures_of_small_requests_stay_small() {
     with_drive(&formatted_disk(1), 2, |drive, _| async move {

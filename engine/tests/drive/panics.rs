@@ -25,7 +25,7 @@ use crate::support::{
     audit, check_small, formatted_disk, idle, in_world, key, request, run_buffer, with_drive,
 };
 
-/// The simulation with the rules of production: a task that panics ends alone.
+/// The simulation with the rules of production: a panic ends only its own task.
 #[derive(Clone)]
 struct Containing(SimRuntime);
 

@@ -62,7 +62,7 @@ pub(crate) fn formatted_disk(seed: u64) -> SimDisk {
     disk
 }
 
-/// Makes a drive that holds nothing yet one of format 1.
+/// Converts an empty drive to format 1.
 pub(crate) fn make_former(disk: &SimDisk) {
     make_earlier(disk, LEGACY_FORMAT);
 }
@@ -121,7 +121,7 @@ pub(crate) fn overwrite(
     });
 }
 
-/// Asks the drive at rest.
+/// Runs an offline inspection of the drive.
 pub(crate) fn inspect<T: 'static>(
     disk: &SimDisk,
     ask: impl AsyncFnOnce(&Inspection<'_, SimStorage>) -> T + 'static,
@@ -131,14 +131,14 @@ pub(crate) fn inspect<T: 'static>(
     })
 }
 
-/// All that the drive keeps beside its keys and payloads is as these say.
+/// Asserts that the drive is undamaged, and that its derived data matches its keys and payloads.
 pub(crate) fn audit(disk: &SimDisk) {
     let found = inspect(disk, async |drive| (drive.audit().await, drive.damage()));
     assert_eq!(found, (Ok(None), None));
 }
 
-/// Runs `work` on an opening of `disk`, in a world of its own, to its end. What is still in flight
-/// then lands in part.
+/// Opens `disk` in a new simulation and runs `work` to its end. Writes still in flight then are
+/// partly applied.
 pub(crate) fn in_world<T: 'static, F: Future<Output = T> + 'static>(
     disk: &SimDisk,
     seed: u64,
@@ -150,7 +150,7 @@ pub(crate) fn in_world<T: 'static, F: Future<Output = T> + 'static>(
     simulation.block_on(&runtime, work(storage, runtime.clone()))
 }
 
-/// Memory for the index: for none of it, for a few dozen things, or for everything.
+/// The index's memory limit: none, enough for a few dozen entries, or unlimited.
 fn memory(seed: u64) -> u64 {
     [0, 8 << 10, u64::MAX][(seed % 3) as usize]
 }

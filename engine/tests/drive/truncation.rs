@@ -1,4 +1,4 @@
-//! A storage that lost its end: the drive serves the rest, never serves or overwrites what is lost, and reports it.
+//! A truncated storage: the drive serves the rest, never serves or overwrites the lost data, and reports it.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -36,7 +36,7 @@ async fn put_long(drive: &Rc<SimDrive>, id: u128) {
     settle(drive, &name, slot, id).await;
 }
 
-/// A drive with settled objects, and an orphan behind them. Its index stands before all of them.
+/// A drive with settled objects, and an orphan after them. Its index is stored before all of them.
 fn written() -> SimDisk {
     let disk = formatted_disk(1);
     with_drive(&disk, 2, |drive, runtime| async move {
@@ -65,7 +65,7 @@ fn length(disk: &SimDisk) -> u64 {
     in_world(disk, 1, |storage, _| async move { storage.geometry().length.0 })
 }
 
-/// As a release leaves it that records no length.
+/// Clears the recorded length, as a release that records none would leave it.
 fn forget_length(disk: &SimDisk) {
     in_world(disk, 1, |storage, _| async move {
         let found = superblock::open(&storage).await.expect("the disk is well").expect("a drive");
@@ -74,7 +74,7 @@ fn forget_length(disk: &SimDisk) {
     });
 }
 
-/// Opens the drive, and heals what it reports.
+/// Opens the drive, and heals the shards that it reports.
 fn heal(disk: &SimDisk, lost: &[u128]) {
     let lost = lost.to_vec();
     with_drive(disk, 2, |drive, runtime| async move {

@@ -40,7 +40,7 @@ use process::Reading;
 pub use background::{Background, Gauges};
 pub(crate) use usage_scanner::Cycles;
 
-/// Name, help, and how it is read.
+/// A metric's name, its help text, and the function that reads its value.
 type MetricSpec<T, V = u64> = (&'static str, &'static str, fn(&T) -> V);
 
 /// The sources from which one core renders metrics.
@@ -84,7 +84,7 @@ impl MetricPages {
             };
             let mut text = Text::default();
             match page {
-                // Before the first look at the drives all of them would seem lost.
+                // Before the drives are first polled, all of them would seem offline.
                 _ if overview.look(<[SetState]>::is_empty) => {}
                 MetricsPage::Cluster => {
                     let nodes = self.places.all_nodes();
@@ -146,7 +146,7 @@ impl MetricPages {
         ActivityReporter { collector: self.collector.clone(), inventory: Rc::clone(&self.places) }
     }
 
-    /// What only this node knows.
+    /// Writes the metrics that only this node knows.
     async fn node(&self, writer: &NodeMetricsWriter<'_>, wants_scan: bool, text: &mut Text) {
         let counts = self.collector.sum().await;
         writer.requests(counts.as_ref(), text);
@@ -260,7 +260,7 @@ impl NodeMetricsWriter<'_> {
         }
     }
 
-    /// Of each drive of these nodes that answers.
+    /// Writes the metrics of each responding drive of these nodes.
     fn drives(&self, nodes: &[NodeIndex], sets: &[SetState], text: &mut Text) {
         let figures: [MetricSpec<DriveStatus>; 10] = [
             ("minio_node_drive_total_bytes", "Bytes the drive can hold.", |one| one.capacity_bytes),
@@ -347,7 +347,7 @@ impl NodeMetricsWriter<'_> {
         }
     }
 
-    /// One figure of each drive of these nodes that has it.
+    /// Writes one metric for each drive of these nodes that has a value for it.
     fn by_drive(
         &self,
         nodes: &[NodeIndex],
@@ -375,8 +375,8 @@ impl NodeMetricsWriter<'_> {
         }
     }
 
-    /// Since the process started, over all cores. Counters that lack a core are left out: a smaller
-    /// number would be taken for a restart.
+    /// Writes the request counters of all cores since the process started. They are omitted if a core has not
+    /// reported, because a smaller number would look like a restart.
     fn requests(&self, counts: Option<&Counts>, text: &mut Text) {
         let Some(counts) = counts else { return };
         let server: (&str, &dyn Display) = ("server", &self.server);
@@ -451,7 +451,7 @@ impl NodeMetricsWriter<'_> {
         webhooks::write_metrics(counts, self.server, text);
     }
 
-    /// By core, so that it is seen whether they are spread.
+    /// Writes the connection count of each core, which shows whether connections are spread evenly.
     fn connections(&self, connections: &ConnectionCounts, text: &mut Text) {
         let name = "basalt_core_connections";
         text.family(name, "Connections that the core serves.", "gauge");

@@ -45,7 +45,7 @@ impl<'a> MonitoringRequest<'a> {
             "/health/cluster" if has_maintenance() => Self::Health(Health::ClusterWithoutNode),
             "/health/cluster" => Self::Health(Health::Cluster),
             "/health/cluster/read" => Self::Health(Health::ClusterRead),
-            // Where Prometheus was pointed to before the pages had versions.
+            // `/prometheus/metrics` is the path from before the metrics pages had versions.
             "/v2/metrics/cluster" | "/prometheus/metrics" => Self::Metrics(MetricsPage::Cluster),
             "/v2/metrics/node" => Self::Metrics(MetricsPage::Node),
             "/v2/metrics/bucket" => Self::Metrics(MetricsPage::Bucket),

@@ -51,9 +51,9 @@ pub enum StatusQuery {
     Info,
     /// Drives, and how they are used.
     StorageInfo,
-    /// What buckets have, and capacity.
+    /// Bucket usage and capacity.
     DataUsageInfo,
-    /// Sets, and the drives that are being filled.
+    /// Sets, and the drives that are healing.
     Healing,
     /// A page of the versions that have less than full redundancy.
     Degraded(degraded::Query),
@@ -68,7 +68,7 @@ pub enum StatusQuery {
     ConfirmClock {
         checked_at_ms: u64,
     },
-    /// Takes a drive offline, or lets it back.
+    /// Takes a drive offline, or brings it back online.
     Drive(DriveOrder),
     /// The background workers of this node.
     Workers,
@@ -76,21 +76,22 @@ pub enum StatusQuery {
     Activity,
     /// How far keys have moved to pools that were added.
     Rebalance,
-    /// What drives have of the versions in a bucket.
+    /// A heal sequence: the drive state of each version in a bucket.
     Walk(heal_sequence::HealSequenceRequest),
-    /// What the background is at on these `hosts`, or else on all; `is_last` of several answers that clients read.
+    /// Scanner progress on these `hosts`, or else on all. `is_last` marks the last of the
+    /// responses that a client reads.
     Scanning {
         hosts: Vec<String>,
         is_last: bool,
     },
-    /// What each set knows of the bucket of this name.
+    /// Each set's scan status for the bucket with this name.
     ScanningOf(String),
-    /// Has every node restart, or stop; or says only which would.
+    /// Restarts or stops every node. A dry run only lists the nodes.
     Service {
         restarts: bool,
         is_dry: bool,
     },
-    /// Has requests of S3 wait on every node, or go on; or says only where.
+    /// Freezes or unfreezes S3 requests on every node. A dry run only lists the nodes.
     Freeze {
         is_frozen: bool,
         is_dry: bool,
@@ -177,7 +178,7 @@ impl ClusterStatus {
         match question {
             StatusQuery::Info => {
                 let nodes = self.overview.nodes.ask(places.all_nodes()).await;
-                // The rest is worth knowing when too few drives answer to say what there is.
+                // The rest of the report is still useful when too few drives answer to count the usage.
                 let (usage, region) = join(self.usage_cache.take(&self.store), self.region()).await;
                 let about = info::InfoInputs {
                     nodes: &nodes,
@@ -282,7 +283,7 @@ impl ClusterStatus {
         Ok(pools)
     }
 
-    /// That of the environment, or else the one that is set.
+    /// The region from the environment, or else from the stored settings.
     async fn region(&self) -> Option<String> {
         if self.region.is_some() {
             return self.region.clone();
@@ -306,7 +307,7 @@ impl ClusterStatus {
         self.service_results(if is_frozen { "freeze" } else { "unfreeze" }, is_dry, outcomes)
     }
 
-    /// What was done to each node, where that is known already.
+    /// The response to a service action, with each node's outcome if it is already known.
     fn service_results(&self, action: &str, is_dry: bool, outcomes: Outcomes) -> serde_json::Value {
         let outcomes = outcomes.into_iter().chain(std::iter::repeat(Ok(())));
         let results = self.overview.places.nodes.iter().zip(outcomes);

@@ -30,20 +30,20 @@ pub(crate) enum Difference {
 /// A folder, and how it is listed.
 pub(crate) type Side<'a> = (&'a Location, Listing);
 
-/// What the caller does about a difference.
+/// How the caller uses the differences.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Purpose<'a> {
-    /// It replaces the target.
+    /// The caller replaces the target.
     pub(crate) overwrites: bool,
-    /// It reports them, so every local file is read whatever its times are.
+    /// The caller reports the differences, so every local file is read regardless of its times.
     pub(crate) verifies: bool,
     /// `None` if attributes do not count.
     pub(crate) attributes: Option<&'a Attributes>,
-    /// What earlier runs have found equal.
+    /// The entries that earlier runs found equal.
     pub(crate) verified: Option<&'a Verified>,
 }
 
-/// A difference, or the source's entry and the target's if only their contents can tell.
+/// A difference, or a source and a target entry whose contents must still be compared.
 type Candidate = (Result<Difference>, Option<Entry>);
 
 /// Calls `found` with each difference and each listing error, until it returns false. After an
@@ -125,7 +125,7 @@ pub(crate) fn compare(
     confirmed((source, target), purpose, batch).all(found);
 }
 
-/// Those names of a sorted listing that later ones may be below.
+/// The names of a sorted listing that may be parents of later names.
 #[derive(Default)]
 pub(crate) struct Parents(Vec<String>);
 

@@ -1,5 +1,5 @@
 //! Every deletion of a local file by the client, including a rename over one. The crate's
-//! `clippy.toml` forbids these calls elsewhere. Each function names its grounds.
+//! `clippy.toml` forbids these calls elsewhere. Each function states why its deletion is safe.
 #![expect(clippy::disallowed_methods, reason = "this is the module that may delete files")]
 
 use std::path::Path;
@@ -7,32 +7,32 @@ use std::{fs, io};
 
 use tempfile::NamedTempFile;
 
-/// For a file that the user's command names for removal.
+/// Removes a file that the user's command names for removal.
 pub(crate) fn remove_requested(path: &Path) -> io::Result<()> {
     fs::remove_file(path)
 }
 
-/// For the source of a move, whose copy is durable.
+/// Removes the source of a move, whose copy is durable.
 pub(crate) fn remove_moved(path: &Path) -> io::Result<()> {
     fs::remove_file(path)
 }
 
-/// For a target that the user's command writes.
+/// Replaces a target that the user's command writes.
 pub(crate) fn replace_requested(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to)
 }
 
-/// For a partial download or the state of an upload, which this process has locked.
+/// Removes a partial download or the state of an upload, which this process has locked.
 pub(crate) fn remove_own(path: &Path) -> io::Result<()> {
     fs::remove_file(path)
 }
 
-/// For the configuration, whose entries `new` has taken over.
+/// Replaces the configuration, whose entries were copied to `new`.
 pub(crate) fn replace_own(new: NamedTempFile, path: &Path) -> io::Result<()> {
     Ok(new.persist(path).map(drop)?)
 }
 
-/// This needs no grounds, because the kernel refuses a directory with contents.
+/// Always safe, because the kernel refuses to remove a directory with contents.
 pub(crate) fn remove_empty_directory(path: &Path) -> io::Result<()> {
     fs::remove_dir(path)
 }

@@ -1,4 +1,4 @@
-//! Reads what a command does not take as an argument: secrets and documents.
+//! Reads the input that is not passed as an argument: secrets and documents.
 
 mod shape;
 
@@ -28,7 +28,7 @@ const STATEMENT: Shape = Object(&[
     ("NotResource", TEXTS),
     ("Condition", Any),
 ]);
-/// Of a bucket, a user or an access key.
+/// The policy of a bucket, a user or an access key.
 pub(crate) const POLICY: Shape = Object(&[
     ("Version", Text),
     ("Id", Text),

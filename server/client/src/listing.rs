@@ -96,9 +96,9 @@ pub(crate) enum Subject {
 pub(crate) enum Links {
     #[default]
     Follow,
-    /// Leaves out those to directories, as `mc` does.
+    /// Leaves out links to directories, as `mc` does.
     FollowToFiles,
-    /// Lists them as files, for a caller that deletes.
+    /// Lists links as files, for a caller that deletes.
     Keep,
 }
 

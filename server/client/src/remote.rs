@@ -52,7 +52,7 @@ pub(crate) struct Remote {
     pub(crate) lacks_part_crc: AtomicBool,
     /// A response has shown that the store keeps keys in a tree, where `a` and `a/b` exclude each other.
     pub(crate) has_directories: AtomicBool,
-    /// By bucket and subresource.
+    /// The cached bucket settings, by bucket and subresource.
     pub(crate) settings: Mutex<BTreeMap<(String, &'static str), Setting>>,
 }
 
@@ -127,9 +127,9 @@ impl Remote {
         learned.or_else(|| self.access.region.clone()).unwrap_or_default()
     }
 
-    /// Returns whether the region is another than before.
+    /// Returns whether the region has changed.
     pub(crate) fn set_region(&self, bucket: &str, region: &str) -> bool {
-        // It may become a part of the host name.
+        // The region may become part of the host name.
         let is_valid = region.chars().all(|it| it.is_ascii_alphanumeric() || "-_".contains(it));
         let is_new = is_valid && !region.is_empty() && region != self.region(bucket);
         if is_new {

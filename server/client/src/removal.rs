@@ -144,7 +144,7 @@ impl<'a> Removal<'a> {
 fn remove_file(root: &Path, name: &str) -> Result<()> {
     deletion::remove_requested(&root.join(name))?;
     let parents = Path::new(name).ancestors().skip(1).filter(|it| !it.as_os_str().is_empty());
-    // The first one that is not empty ends this.
+    // Stops at the first directory that is not empty.
     let _ = parents
         .into_iter()
         .try_for_each(|parent| deletion::remove_empty_directory(&root.join(parent)));

@@ -109,7 +109,7 @@ struct Findings {
     lacks_copy: AtomicBool,
     /// The store can itself check that the source of a copy is plain.
     checks_source: AtomicBool,
-    /// A source was not, or a node of the store has ignored that condition.
+    /// Sources need a HEAD: one was not plain, or a node of the store ignored that condition.
     needs_heads: AtomicBool,
     has_unreadable_tags: AtomicBool,
 }

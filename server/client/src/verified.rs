@@ -36,7 +36,7 @@ pub(crate) enum Verdict {
 pub(crate) struct Verified {
     file: File,
     writing: Mutex<()>,
-    /// What else a copy must have to count as equal.
+    /// The further requirements for a copy to count as equal.
     demands: String,
 }
 
@@ -75,7 +75,7 @@ impl Verified {
         let mut first = 0;
         for buckets in (0..TABLES).map(|table| FIRST_TABLE_BUCKETS << (2 * table)) {
             let offset = (first + hash % buckets) * BUCKET_BYTES as u64;
-            // What lies behind the end of the file is free.
+            // Slots beyond the end of the file are free.
             let mut bucket = [0; BUCKET_BYTES];
             self.file.read_at(&mut bucket, offset).ok()?;
             let slots = bucket.as_chunks::<SLOT_BYTES>().0;

@@ -1,4 +1,4 @@
-//! Recognises a deployment that runs on a backup, and ends that state on the operator's word.
+//! Recognises a deployment that runs on a backup, and ends that state on the operator's command.
 //!
 //! Such a *copy* has the original's tiers, replication targets, sites and event targets. Until it is
 //! activated it changes none of them, and runs no lifecycle rule

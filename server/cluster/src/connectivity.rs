@@ -1,5 +1,5 @@
-//! Decides from the connections between nodes who owns an erasure set's background work, and whether this node is
-//! cut off.
+//! Decides from the connections between nodes which node owns an erasure set's background work, and
+//! whether this node is cut off.
 //!
 //! The owner is the first of the nodes that reach most of what the work needs. A node that is partly cut off still
 //! serves its own drives, so only its own list of connections shows that it cannot do the work.

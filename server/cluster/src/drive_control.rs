@@ -20,7 +20,7 @@ pub const REPORTS: &str = "drive/";
 pub const LEAVING_REPORT: &str = "leaving-drives";
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The maintenance check, and the closing.
+/// Covers the maintenance check and the closing of the drive.
 const CALL_TIMEOUT: Duration = Duration::from_secs(45);
 
 #[derive(Clone, PartialEq, Eq, Debug)]

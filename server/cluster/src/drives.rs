@@ -89,7 +89,7 @@ impl fmt::Display for Fault {
 pub enum State {
     /// Empty, or as mkfs leaves it.
     Blank,
-    /// It has a data file, or is a device with a superblock; what that says is for the drive to read.
+    /// It has a data file, or is a device with a superblock. The contents are checked when the drive is opened.
     Ours,
     Refused(Fault),
 }
@@ -103,14 +103,14 @@ pub struct Drive {
     pub device: u64,
     /// Usable drives of this node on that file system, this one included.
     pub sharing: usize,
-    /// What the drive holds and can grow to, as its share.
+    /// The drive's share of the space: its current size plus the space that it can grow into.
     pub space_bytes: u64,
     /// The operator's limit for each of its data files.
     pub file_max: Option<BlockCount>,
-    /// Its directory was missing, and made by this start.
+    /// Its directory was missing, and this start created it.
     pub made: bool,
     pub terms: DriveRequirements,
-    /// Of the drive that belongs here, once the node knows its deployment.
+    /// The label of the drive that belongs here, once the node knows its deployment.
     pub label: Option<Label>,
 }
 
@@ -206,17 +206,16 @@ impl Drive {
     }
 }
 
-/// What was found. The drives stay locked against other processes until this is dropped.
+/// The examined drives. They stay locked against other processes until this is dropped.
 pub struct Examination {
-    /// As the paths were given.
+    /// In the order of the given paths.
     pub drives: Vec<Drive>,
     pub warnings: Vec<String>,
     _locks: Vec<File>,
 }
 
-/// Examines the drives of this node. Missing directories are made, but only where no drive is ours
-/// yet: later a directory that is missing is a drive that is missing, and an empty one in its place
-/// would be taken for its replacement.
+/// Examines the drives of this node. Missing directories are created only if no path has a Basalt drive yet.
+/// Later, a missing directory means a missing drive, and an empty one would be mistaken for its replacement.
 pub fn examine(paths: &[PathBuf], allow_buffered: bool) -> Result<Examination, CommandError> {
     examine_with(paths, DriveRequirements { allow_buffered, ..DriveRequirements::DEFAULT })
 }
@@ -301,7 +300,7 @@ pub fn examine_with(
     Ok(Examination { drives, warnings, _locks: locks })
 }
 
-/// None of these places has a drive yet.
+/// None of these paths has a drive yet.
 pub fn is_first_start(paths: &[PathBuf]) -> bool {
     !paths.iter().any(|path| hung::is_hung(path) || holds_drive(path))
 }
@@ -329,7 +328,7 @@ enum Place {
     Device(Device),
 }
 
-/// A directory that is there and can be read.
+/// An existing, readable directory.
 struct Directory {
     path: PathBuf,
     file: File,
@@ -463,12 +462,11 @@ fn root_device() -> u64 {
     fs::metadata("/").map_or(0, |root| root.dev())
 }
 
-/// Makes the directory and what leads to it where it is missing. Each new name is durable before
-/// the next is made.
+/// Creates the directory and its missing parents. Each new directory is durable before the next is created.
 fn make_durably(path: &Path) -> io::Result<()> {
     match fs::metadata(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => {}
-        // Anything else is for the caller to judge.
+        // The caller handles every other case.
         _ => return Ok(()),
     }
     let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
@@ -540,7 +538,7 @@ fn set_terms(drives: &mut [Drive], root_device: u64) {
     }
 }
 
-/// Where no drive is ours yet, every drive must be fit: a deployment is formed with all of them.
+/// If no path has a Basalt drive yet, every drive must be usable: a deployment is formatted on all of them.
 fn check_first_start(drives: &[Drive]) -> Result<(), CommandError> {
     if drives.iter().any(|drive| drive.state == State::Ours || hung::was_hung(drive)) {
         return Ok(());

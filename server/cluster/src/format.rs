@@ -66,8 +66,8 @@ impl Identity {
         Self { drive, deployment, set, position, sets, forming, is_confirmed, map }
     }
 
-    /// Whether the drive was formatted as a replacement and the crash came before its set knew it:
-    /// there is nothing on it.
+    /// Whether the drive was formatted as a replacement, but a crash came before it entered its
+    /// set's map. Such a drive holds no data.
     pub fn never_joined(&self) -> bool {
         let member = self.map.drives.get(usize::from(self.position.0));
         member.is_none_or(|member| member.drive != self.drive)
@@ -84,9 +84,9 @@ impl Identity {
 pub enum LocationContents {
     Blank,
     Ours(Identity),
-    /// Not usable now, and why: not there, foreign, unreadable.
+    /// Not usable now, with the reason: missing, foreign or unreadable.
     Unusable(String),
-    /// Its node has not said yet.
+    /// Its node has not reported yet.
     Unreached,
 }
 
@@ -140,10 +140,10 @@ impl From<PositionState> for LocationContents {
 pub enum Step {
     /// Format it as one of the first members of its set, forming.
     Found(DriveId),
-    /// Open it; it is what it should be.
+    /// Open it; it is the expected drive.
     Open(DriveId),
-    /// Something else than the drive of the map, that may join the set: an empty directory, or a drive that
-    /// was replaced or has not joined yet.
+    /// It is not the drive that the map names, but may join the set: an empty directory, or a drive
+    /// that was replaced or has not joined yet.
     Join,
     /// Leave it alone, for this reason.
     Refuse(String),
@@ -154,9 +154,9 @@ pub enum Step {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Plan {
     pub deployment: DeploymentId,
-    /// How many sets the deployment was founded with. Those behind them were added later.
+    /// The number of sets at the first start. Further sets were added later.
     pub founded_sets: u16,
-    /// The first set that is formed by this start; so are all behind it.
+    /// The first set that this start formats. It formats all later sets too.
     pub forms: Option<SetIndex>,
     /// The newest map of each set that any superblock holds. A set without any drive gets a
     /// placeholder of epoch 0, which is older than every real map.
@@ -166,7 +166,7 @@ pub struct Plan {
     pub removed: RemovedPools,
     /// As in [`SetCount`].
     pub last_pool: u64,
-    /// So many of the last sets are not formatted yet. The node serves without them, and
+    /// The number of trailing sets that are not formatted yet. The node serves without them, and
     /// [adds them](crate::pool_change) later.
     pub pending_sets: u16,
     /// Where the command line lists each position. [`command_line::Planner`] fills this in.
@@ -245,8 +245,8 @@ pub const BOOTSTRAP_COORDINATOR: NodeIndex = NodeIndex(0);
 pub enum Decision {
     /// Open the drives of this node by the plan, and serve.
     Start(Plan),
-    /// Only at the founder: have every drive formatted by the plan, and when all are, marked formed; then
-    /// ask again.
+    /// Only on the coordinator: have every drive formatted by the plan, then have all marked as
+    /// formed, then decide again.
     Form(Plan),
     /// Ask again in a while.
     Wait(BootstrapWait),
@@ -295,7 +295,7 @@ pub fn decide(
     if plan.maps.len() == found.len() {
         return Ok(Decision::Start(plan));
     }
-    // Where the arguments that were there have changed, what they add is no new pool.
+    // If the existing arguments have changed, the drives that they add are not a new pool.
     for (set, position, identity) in identities(found) {
         let (expected, found) = ((set, position), (identity.set, identity.position));
         if identity.deployment == deployment && identity.is_of_formed_set() && expected != found {
@@ -322,8 +322,8 @@ pub fn decide(
     form(found, nodes, here, Some(plan), &mut random)
 }
 
-/// Forms the sets behind those of `formed`, or all of a new deployment, once each of their drives is there
-/// and holds nothing.
+/// Formats the sets after those of `formed`, or all sets of a new deployment, once each of their
+/// drives is present and empty.
 fn form(
     found: &[Vec<LocationContents>],
     nodes: &[Vec<NodeIndex>],
@@ -367,8 +367,8 @@ fn form(
     }
 }
 
-/// A set of which less than R drives have shown themselves, while others still may. With R, the newest
-/// map among them is at least as new as any under which something was decided on those.
+/// Finds a set of which fewer than R drives have reported, while others still may. With R drives, the
+/// newest map among them is at least as new as any under which something was decided on those drives.
 fn too_few(found: &[Vec<LocationContents>], nodes: &[Vec<NodeIndex>]) -> Option<BootstrapWait> {
     let removed = command_line::known_sets(found).removed;
     for ((drives, nodes), set) in found.iter().zip(nodes).zip(0u16..) {
@@ -406,7 +406,7 @@ fn newest_map(
         .max_by_key(|map| map.epoch)
 }
 
-/// Whether the map has the drive at the place that it says is its own.
+/// Whether the map has the drive at the position that its superblock names.
 fn is_member(identity: &Identity, map: Option<&SetMap>) -> bool {
     let member = map.and_then(|map| map.drives.get(usize::from(identity.position.0)));
     member.is_some_and(|member| member.drive == identity.drive)
@@ -443,7 +443,7 @@ fn places(
     })
 }
 
-/// Adds a set for each of `new` to what is `formed`, or founds a deployment of them.
+/// Adds a set for each of `new` to the `formed` plan, or creates a new deployment from them.
 fn with_new_sets(
     formed: Option<Plan>,
     new: &[Vec<LocationContents>],
@@ -464,7 +464,7 @@ fn with_new_sets(
         level: FeatureLevel::Initial,
     });
     plan.forms = Some(SetIndex(count(plan.maps.len())));
-    // Logs bring their slots along, so no set is behind one whose keys it takes over.
+    // A moved log keeps its slots, so a new set must not start behind a set whose keys it takes over.
     let generation = plan.maps.iter().map(|map| turned(map.generation)).max().unwrap_or(0);
     let term = plan.maps.iter().map(|map| epoch::term(map.epoch)).max().unwrap_or(0);
     for ids in sets {
@@ -481,7 +481,8 @@ fn count(sets: usize) -> u16 {
     u16::try_from(sets).expect("fewer than 2^16 sets")
 }
 
-/// The most that formed drives of these deployments know. A drive proves its own set and those before it.
+/// The highest counts that formed drives of these deployments record. A drive proves that its own
+/// set and all earlier ones exist.
 fn reported_sets(found: &[Vec<LocationContents>], of: impl Fn(DeploymentId) -> bool) -> SetCount {
     let (mut reported, mut last_pools) = (SetCount::default(), BTreeMap::<_, usize>::new());
     for (_, _, identity) in identities(found) {
@@ -499,7 +500,7 @@ fn reported_sets(found: &[Vec<LocationContents>], of: impl Fn(DeploymentId) -> b
     SetCount { last_pool, ..reported }
 }
 
-/// How many sets the deployment has, if the command line can be that of its drives.
+/// How many sets the deployment has. Fails if the command line does not fit its drives.
 fn count_sets(
     found: &[Vec<LocationContents>],
     deployment: DeploymentId,
@@ -524,7 +525,7 @@ fn count_sets(
     if reported.founded > 0 {
         return Ok(reported);
     }
-    // Formatted when nothing could be added yet.
+    // The drives were formatted by a release that could not add pools.
     let sets = count(found.len());
     let unknown = (0..sets).map(SetIndex).find(|set| !own().any(|(_, _, of)| of.set == *set));
     match unknown {

@@ -79,7 +79,7 @@ pub struct Overview {
 }
 
 impl Overview {
-    /// Nothing is known before the first look.
+    /// No state is known before the first poll.
     pub fn new(
         runtime: &CoreRuntime,
         places: Rc<DeploymentInventory>,
@@ -107,7 +107,7 @@ impl Overview {
     ) {
         let publish = |sets: SetsSnapshot| {
             for core in 0..cores {
-                // A core that is so far behind hears the next one.
+                // A core whose queue is full gets the next snapshot.
                 let _ = looks.post(CoreId(core), Arc::clone(&sets));
             }
         };
@@ -115,7 +115,7 @@ impl Overview {
         poll_forever(store, takeover, self.places, self.nodes.connectivity(), publish).await;
     }
 
-    /// Only the maintenance check asks drives; the other answers come from the last look.
+    /// Only the maintenance check asks drives; the other answers come from the last poll.
     pub async fn health(&self, store: &Store, question: Health) -> HealthResponse {
         let mut answer = self.look(|sets| health(sets, &self.places, question));
         let warnings = store.sets().warnings();
@@ -220,7 +220,7 @@ pub async fn poll_forever(
     }
 }
 
-/// What the last look says. A node that may be stopped has to pass [`maintenance::check`] as well.
+/// The result according to the last poll. A node that may be stopped has to pass [`maintenance::check`] as well.
 pub fn health(sets: &[SetState], places: &DeploymentInventory, question: Health) -> HealthResponse {
     let state = State::of_all(sets);
     let torn = sets.iter().map(SetState::torn_drives).sum::<usize>();

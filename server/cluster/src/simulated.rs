@@ -17,7 +17,7 @@ use basalt_engine::units::BlockCount;
 use crate::format::{Identity, LocationContents};
 use crate::supervisor::DriveLocation;
 
-/// What one drive's place holds.
+/// The state of one drive location.
 pub struct Place {
     name: String,
     /// Seeds of the disks that are put here, one after the other. With `None`, the runtime draws them.
@@ -29,19 +29,19 @@ pub struct Place {
     unmounted: RefCell<Option<SimDisk>>,
     /// The other drive in its directory, during a reshape.
     twin: RefCell<Weak<Self>>,
-    /// Unplugged: whatever it holds cannot be reached.
+    /// Unplugged: its contents are unreachable.
     unplugged: Cell<bool>,
     /// The disk was taken away once, with the files beside its data file.
     has_lost_files: Cell<bool>,
-    /// It is the one of its set that may lose what it holds.
+    /// It is the one drive of its set that may lose its data.
     pub may_fail: Cell<bool>,
-    /// The end of its journal was lost, and nothing written since shows it: it cannot know.
+    /// The end of its journal was lost, and no later write reveals that, so the drive cannot detect it.
     pub forgets: Cell<bool>,
-    /// The operator says that what stood here is gone for good.
+    /// The operator has declared the previous drive at this location permanently lost.
     given_up: Cell<bool>,
     /// The operator has given up the whole erasure set.
     pub set_given_up: Cell<bool>,
-    /// The operator says so whenever the place is empty.
+    /// The operator declares the drive lost whenever the location is empty.
     pub hasty_operator: Cell<bool>,
     /// The operator has taken the drive offline.
     pub is_held: Cell<bool>,
@@ -118,20 +118,20 @@ impl Place {
         self.disk().iter().for_each(SimDisk::reappear);
     }
 
-    /// The drive is taken away for good, and the operator says so; an empty directory is left.
+    /// Removes the drive permanently and declares it lost. An empty directory is left.
     pub fn exchange(&self) {
         self.empty();
         self.given_up.set(true);
     }
 
-    /// The drive is taken away; an empty directory is left, and nobody says anything.
+    /// Removes the drive without declaring it lost. An empty directory is left.
     pub fn empty(&self) {
         self.take_away();
         *self.contents.borrow_mut() = Contents::Blank;
     }
 
-    /// As [`Self::exchange`], where the drive is one that was meant to lose what it holds: no other one
-    /// may have to be given up.
+    /// As [`Self::exchange`], but asserts that this drive was meant to lose its data: no other
+    /// drive may need to be declared lost.
     pub fn exchange_victim(&self) {
         assert!(self.may_fail.get(), "{} does not come back", self.name);
         self.exchange();
@@ -146,7 +146,7 @@ impl Place {
         }
     }
 
-    /// The disk is there again, with everything that it held. It hides what stands in the directory.
+    /// Mounts the disk again, with all its data. It hides the contents of the directory.
     pub fn mount(&self) {
         if let Some(disk) = self.unmounted.take() {
             self.take_away();
@@ -158,7 +158,7 @@ impl Place {
         }
     }
 
-    /// Somebody's files are put where the drive was.
+    /// Replaces the drive with foreign files.
     pub fn overwrite(&self) {
         self.take_away();
         *self.contents.borrow_mut() = Contents::Foreign;
@@ -199,7 +199,7 @@ impl Place {
     }
 }
 
-/// A place as one life of the node sees it.
+/// A location as one run of the node's process sees it.
 pub struct SimDriveLocation {
     place: Rc<Place>,
     runtime: SimRuntime,

@@ -47,7 +47,7 @@ use rollback::{Freshness, RollbackCheck, Screened};
 pub use accept_queue::AcceptQueue;
 pub use metrics::MeterSnapshot;
 
-/// Naps for which what a drive has in memory is kept after it fell silent: a minute.
+/// For how many polls an unresponsive drive keeps its state in memory: one minute.
 const POLLS_KEPT: u32 = 240;
 const SILENT: &str = "it does not answer";
 pub(crate) const HELD: &str =
@@ -59,20 +59,20 @@ const REMOVED: &str = "its pool is removed";
 /// A drive location: a directory, a block device, or a simulation of one.
 pub trait DriveLocation: 'static {
     type Storage: Storage;
-    /// What an operator reads: the path.
+    /// The path, as shown to operators.
     fn name(&self) -> String;
     /// The current contents of the location.
     fn look(&self) -> impl Future<Output = LocationContents>;
-    /// Opens what [`DriveLocation::look`] found to be ours.
+    /// Opens the Basalt drive that [`DriveLocation::look`] has found.
     fn open(&self) -> impl Future<Output = Result<Self::Storage, Error>>;
-    /// Makes an empty storage in a blank place.
+    /// Creates empty storage in a blank location.
     fn create(&self) -> impl Future<Output = Result<Self::Storage, Error>>;
     /// Whether the operator has declared this location's previous drive permanently lost.
     fn is_given_up(&self) -> impl Future<Output = bool>;
 
     /// Whether the operator has declared its whole erasure set permanently lost.
     fn is_set_given_up(&self) -> impl Future<Output = bool>;
-    /// Leaves word that the drive has a format which they cannot read, where the place has room for that.
+    /// Leaves a notice for earlier releases that they cannot read the drive's format, if the location can hold one.
     fn write_format_notice(&self) {}
 
     /// Whether an operator has taken the drive offline.
@@ -126,7 +126,7 @@ pub struct DriveSupervisor<B: DriveLocation, R: Runtime> {
     location: B,
     runtime: R,
     deployment: DeploymentId,
-    /// What its drives are to know.
+    /// The set count that its drives must record.
     sets: Cell<SetCount>,
     set: SetIndex,
     position: DriveIndex,
@@ -138,13 +138,13 @@ pub struct DriveSupervisor<B: DriveLocation, R: Runtime> {
     late_open: Cell<Option<LocalBoxFuture<'static, ()>>>,
     /// Its pool is removed, and its files are being deleted.
     is_removed: Cell<bool>,
-    /// A compare of this drive is under way.
+    /// A comparison of this drive with its set is in progress.
     comparing: Cell<bool>,
     /// A drive was open here since the node started.
     was_open: Cell<bool>,
-    /// Earlier releases were warned of the drive that is open.
+    /// The format notice for earlier releases was written for the open drive.
     has_warned: Cell<bool>,
-    /// Since when this node has seen the place empty.
+    /// Since when this node has seen the location empty.
     empty_since: Cell<Option<Moment>>,
     /// The drive that was opened last. Its storage is closed once nothing refers to it.
     last_opened: RefCell<Weak<Drive<R, B::Storage>>>,
@@ -162,7 +162,7 @@ pub struct DriveSupervisor<B: DriveLocation, R: Runtime> {
     meter: Meter,
 }
 
-/// How far a request got within the call.
+/// How far a request was handled synchronously.
 enum Served<R: Runtime, S: Storage> {
     Now(Reply),
     /// The drive has voted on a record, and its reply waits only for the journal.
@@ -172,7 +172,7 @@ enum Served<R: Runtime, S: Storage> {
 
 enum State<R: Runtime, S: Storage> {
     Open(Rc<Drive<R, S>>),
-    /// It does not answer and is not used, but still open. Should it answer, it goes on with what it has in memory.
+    /// It does not respond and is not used, but is still open. If it responds, it resumes with its state in memory.
     Silent(Rc<Drive<R, S>>),
     Down(String),
 }
@@ -254,7 +254,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         self.open_under(None, Freshness::Unchecked).await
     }
 
-    /// As [`Self::open`]; the drive takes over the map before it answers anything.
+    /// As [`Self::open`]; the drive installs the map before it answers any request.
     async fn open_under(&self, map: Option<SetMap>, freshness: Freshness) -> Result<(), Error> {
         let storage = self.location.open().await?;
         let drive = Drive::open_within(
@@ -335,7 +335,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         }
     }
 
-    /// Answers a request within the call, where nothing has to be waited for.
+    /// Answers a request synchronously if it need not wait.
     #[inline]
     fn serve(self: Rc<Self>, mut request: Request) -> Served<R, B::Storage> {
         let unavailable =
@@ -408,7 +408,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         }
     }
 
-    /// Ends the drive in an orderly way: everything durable, nothing left to replay.
+    /// Closes the drive cleanly: all writes are durable, and nothing is left to replay.
     pub async fn close(&self) {
         match self.state.replace(State::Down("the node is stopping".to_owned())) {
             State::Open(drive) => {
@@ -590,8 +590,8 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         self.wait_out(drive, probe).await
     }
 
-    /// Sets a silent drive aside until it answers. It then goes on as it is, if that is certain: it was open all
-    /// the time, everything that it wrote has arrived, and nobody else has written there.
+    /// Stops using an unresponsive drive until it responds. It then resumes without being reopened, if
+    /// that is safe: it stayed open, all its writes have arrived, and no other process has written to it.
     async fn wait_out(
         &self,
         drive: &Rc<Drive<R, B::Storage>>,
@@ -633,7 +633,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         }
     }
 
-    /// Ends the use of a drive that failed. Its state in memory goes; its bytes stay.
+    /// Stops using a failed drive. Its state in memory is dropped; its stored data stays.
     fn fence(&self, drive: &Rc<Drive<R, B::Storage>>, reason: &str) {
         let was_open = matches!(&*self.state.borrow(), State::Open(_));
         if self.retire(drive, reason) && was_open {
@@ -700,8 +700,8 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
     }
 }
 
-/// What a candidate takes part in: the decision about the map that admits it. It knows nothing of what the drive
-/// before it has accepted, so it promises nothing to who would take it for that one.
+/// Whether a candidate serves `request`. It takes part only in the decision about the map that admits it. It does not
+/// know what its predecessor has accepted, so it promises nothing to a proposer that would mistake it for that drive.
 fn asks_a_candidate(set: SetIndex, position: DriveIndex, request: &Request) -> bool {
     match request {
         Request::Accept { key, ballot, .. } => !ballot.is_fast() && *key == map_key(set),

@@ -52,12 +52,12 @@ pub enum Error {
     /// A completion states another type of checksum than the upload was begun with.
     #[error("the checksum type in the request does not match the upload's")]
     ChecksumTypeDiffers { composite: bool },
-    /// A completion states a checksum of a part that none is kept of, so that nobody can compare it.
+    /// A completion states a checksum for a part that has none stored, so it cannot be compared.
     #[error("part {number} has no stored {name} to compare with the one in the request")]
     PartWithoutChecksum { number: u32, name: &'static str },
     #[error("a precondition of the request failed")]
     PreconditionFailed,
-    /// Somebody else is changing the same bucket or upload; trying again may succeed.
+    /// Another request is changing the same bucket or upload; a retry may succeed.
     #[error("a conflicting operation is in progress; try again")]
     Conflict,
     /// Too few drives answer.
@@ -83,7 +83,7 @@ pub enum Error {
     /// Fewer intact shards than the payload needs can be reached.
     #[error("data on erasure {} cannot be read now: {short_by} more intact shard(s) needed", set_name::of(*set))]
     Unreadable { set: SetIndex, short_by: u32 },
-    /// The payload is gone for good, with drives that were replaced.
+    /// The payload is permanently lost, because its drives were replaced.
     #[error(
         "version {version} is lost: too little of its data remains on erasure {}; \
          delete the object, or write it again",
@@ -136,7 +136,7 @@ pub enum Error {
     ReplicationUnreadable,
     #[error("tags and metadata take {bytes} bytes together; {bytes_max} are allowed")]
     TagsTooLarge { bytes: usize, bytes_max: usize },
-    /// What a version was to be given cannot be.
+    /// The record extension requested for a version is invalid.
     #[error("{0}")]
     InvalidAnnex(&'static str),
     #[error("{what} is unavailable until every node is online and upgraded; try again then")]
@@ -200,7 +200,7 @@ impl Error {
         Self::Unknown { set, is_full: false }
     }
 
-    /// What this error says of the write that it has ended.
+    /// Whether the write that ended with this error may have taken effect.
     pub fn effect(&self) -> Effect {
         if matches!(self, Self::Unknown { .. }) { Effect::Unknown } else { Effect::NotDone }
     }
@@ -242,7 +242,7 @@ pub enum SourceError {
     TooLong,
     #[error("the body is shorter than announced")]
     TooShort,
-    /// Of one whose size nobody announced.
+    /// A body of unknown size has exceeded the limit.
     #[error("the body exceeds the limit of {bytes_max} bytes")]
     TooLarge { bytes_max: u64 },
     /// Content-MD5 or an x-amz-checksum does not match.
@@ -256,7 +256,7 @@ pub enum SourceError {
     ChunkSignatureMismatch,
     #[error("the chunked encoding is malformed: {0}")]
     Malformed(&'static str),
-    /// One that was announced did not come.
+    /// An announced trailer is missing.
     #[error("trailer {0} is missing")]
     Trailer(&'static str),
     #[error("the value of trailer {0} is malformed")]

@@ -49,7 +49,7 @@ mod write_quorum;
 #[derive(Clone, Debug)]
 pub struct Deployment {
     pub id: DeploymentId,
-    /// How many sets the deployment was founded with; those behind them were added later.
+    /// The number of sets at the first start. Further sets were added later.
     pub founded_sets: u16,
     /// Whether the command line has more than one pool.
     pub has_several_pools: bool,
@@ -58,11 +58,11 @@ pub struct Deployment {
     pub maps: Vec<SetMap>,
     /// Parity shards of each storage class, for each set that has drives.
     pub parity: Vec<ClassParity>,
-    /// What every part of an upload but the last has at least.
+    /// The minimum size of every part of an upload except the last.
     pub part_bytes_min: u64,
-    /// For how long a version has to be out of reach, though every drive answers, until it counts as lost.
+    /// How long a version must be unreachable, with all drives responding, before it counts as lost.
     pub lost_after: Duration,
-    /// Bytes of payload that a core has in memory on their way to drives, and as many on their way back.
+    /// The most bytes of payload that a core holds in memory for writes. Reads have the same limit.
     pub admitted_bytes_max: u64,
 }
 
@@ -313,7 +313,7 @@ impl ErasureSets {
         drop(self.state.mailbox.send(set, requests));
     }
 
-    /// Tells a drive that its shard is wrong, so that repair rebuilds it; `key` was being read.
+    /// Tells a drive that its shard is corrupt, so that healing rebuilds it; `key` was being read.
     pub(crate) fn report_wrong_shard(
         &self,
         key: &Key,

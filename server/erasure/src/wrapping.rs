@@ -16,9 +16,9 @@ pub const KEY_BYTES: usize = 32;
 #[derive(Clone)]
 pub struct WrappingKeys {
     keys: Vec<[u8; KEY_BYTES]>,
-    /// Of the first, where it is the operator's own: its master key.
+    /// The name of the first key, if that is the operator's master key.
     name: Option<String>,
-    /// Objects are encrypted though neither their writers nor their buckets ask for it.
+    /// Whether objects are encrypted even if neither the request nor the bucket asks for it.
     encrypts_all: bool,
     /// The operator has declared that the previous master key is lost.
     has_lost_master_key: bool,

@@ -34,7 +34,7 @@ use http_body::Body;
 
 const NAMESPACE: &str = "https://sts.amazonaws.com/doc/2011-06-15/";
 const VERSION: &str = "2011-06-15";
-/// How long credentials may be good, in seconds.
+/// The limits on the lifetime of credentials, in seconds.
 const SECONDS_MIN: u64 = 15 * 60;
 const SECONDS_MAX: u64 = 365 * 24 * 3600;
 const SECONDS: u64 = 3600;
@@ -101,7 +101,8 @@ impl TokenService {
             traced.is_signed_by(Some(Signer { access_key, user: owner.name.clone() }));
         }
         let form = read(payload, headers, body, watch).await?;
-        // Its sender can make that last until its secret is another one, and its tokens are revoked.
+        // Authenticate again: a client can prolong its body until after its secret is changed and
+        // its tokens are revoked.
         signer().await?;
         match action(&form)? {
             "AssumeRole" => owner.check_may_assume_role()?,
@@ -149,7 +150,7 @@ fn unsupported(action: &str) -> S3Error {
 /// The duration and session policy requested for temporary credentials.
 struct CredentialOptions {
     seconds: Option<u64>,
-    /// It has to allow things as well.
+    /// The session policy, which must also allow each request.
     policy: Option<String>,
 }
 

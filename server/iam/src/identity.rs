@@ -109,11 +109,11 @@ impl<E, F: Into<Error>> From<F> for IdentityUpdateError<E> {
 /// One core's handle on the IAM store. Clones share the cache.
 pub struct Identities {
     store: Store,
-    /// The access key of root, whose further keys have no user.
+    /// Root's access key. Its service accounts have no parent user record.
     root: Rc<str>,
     declared: Rc<FileUsers>,
     wrapping: Rc<WrappingKeys>,
-    /// Says with the stored settings which providers there are.
+    /// Together with the stored settings, it defines the identity providers.
     environment: Arc<Environment>,
     known: Rc<IamCache>,
     issued: Rc<IssuedSessions>,
@@ -322,7 +322,7 @@ impl Identities {
     }
 }
 
-/// With its sealed secret, where it has one.
+/// Decodes a record. Also returns its encrypted secret, if it has one.
 fn decode<T: IamRecord>(name: &str, bytes: &Bytes, root: &str) -> Result<(T, Option<String>)> {
     let unclear = |reason| Error::Unclear { what: name_of::<T>(name), reason };
     let (mut value, sealed) = records::decode::<T>(bytes).map_err(unclear)?;
@@ -330,7 +330,7 @@ fn decode<T: IamRecord>(name: &str, bytes: &Bytes, root: &str) -> Result<(T, Opt
     Ok((value, sealed))
 }
 
-/// The name of the value that holds it.
+/// The name of the stored value that holds the record.
 fn name_of<T: IamRecord>(name: &str) -> String {
     format!("{}{name}", T::FOLDER)
 }

@@ -53,14 +53,14 @@ pub enum Resource<'a> {
     Service,
     Bucket(&'a str),
     Object(&'a str, &'a str),
-    /// One that encrypts others, by its name.
+    /// A master key, by its name.
     MasterKey(&'a str),
     /// A warehouse, and the path of a namespace or table in it.
     Table(&'a str, &'a str),
 }
 
 impl Resource<'_> {
-    /// As resources of policies write it, behind the prefix of their ARNs.
+    /// The resource as a policy writes it, without the prefix of the ARN.
     fn path(self) -> String {
         match self {
             Self::Service => String::new(),
@@ -91,7 +91,7 @@ pub struct AccessRequest<'a> {
 pub enum Verdict {
     Denied,
     Allowed,
-    /// Nothing, which allows nothing.
+    /// No statement applies, so the request is implicitly denied.
     Silent,
 }
 
@@ -147,7 +147,7 @@ impl Policy {
         }
     }
 
-    /// Whether it allows something with all that MinIO takes to go with that.
+    /// Whether this policy allows the request, and all its statements follow MinIO's rules for implied actions.
     fn allows_as_minio(&self, question: &AccessRequest<'_>, rules: Rules) -> bool {
         self.statements.iter().all(|one| one.is_read_as_by_minio)
             && self.verdict(question, Rules { dialect: Dialect::S3, ..rules }) == Verdict::Allowed
@@ -214,7 +214,7 @@ impl Statement {
         };
         let is_there = match (question.action.scope(), question.resource) {
             (Scope::Administration | Scope::Tokens, _) => true,
-            // Whether it may be done at all, to whichever key.
+            // Without a key name, the request asks whether the action is allowed on any key.
             (Scope::Keys, Resource::Service) => true,
             (Scope::Keys, _) => is_among(&self.master_keys),
             (Scope::Tables, _) => is_among(&self.tables),

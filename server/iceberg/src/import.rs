@@ -29,7 +29,7 @@ const IMPORTS_IN_FLIGHT: usize = 16;
 #[derive(Default, Serialize)]
 pub(crate) struct ImportReport {
     imported: u64,
-    /// It includes the next two.
+    /// The count includes those in `advanced` and `diverged`.
     existing: u64,
     advanced: Vec<String>,
     diverged: Vec<String>,
@@ -56,7 +56,7 @@ enum Standing {
 }
 
 impl Warehouse<'_> {
-    /// It can be repeated.
+    /// Imports an export. It is safe to repeat.
     pub(crate) async fn import(
         &self,
         caller: &CatalogCaller,

@@ -52,7 +52,7 @@ pub(crate) struct Adopter {
     pub(crate) name: TableName,
     pub(crate) id: String,
     pub(crate) prefixes: Prefixes,
-    /// Otherwise it may have adopted more.
+    /// A table that was not inspected may have adopted more files.
     pub(crate) is_inspected: bool,
     /// Its prefixes also cover a state that its manifests no longer show.
     pub(crate) retains_former_state: bool,
@@ -174,7 +174,7 @@ impl Warehouse<'_> {
         while let Some(read) = reads.next().await {
             match read {
                 Ok(table) => tables.extend([table]),
-                // It is no export, and no import could use it.
+                // The object is not a valid export, so no import could use it.
                 Err(error) if error.is_invalid() => {}
                 Err(error) => return Err(error),
             }

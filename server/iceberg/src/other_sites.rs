@@ -82,7 +82,7 @@ impl Warehouse<'_> {
             for key in newest(&keys) {
                 let table = match known.get(key) {
                     Some(table) => Some(Rc::clone(table)),
-                    // What is no export cannot be imported either.
+                    // An object that is not a valid export is skipped, since it cannot be imported either.
                     None => parse(&reader.get(target, key).await?, "").ok().map(Rc::new),
                 };
                 tables.extend(table.map(|table| (key.clone(), table)));

@@ -24,10 +24,10 @@ use crate::records::{Entry, Properties, Read, UNREFERENCED, Value, encode, locat
 use crate::walk::path_digest;
 use crate::warehouse::Warehouse;
 
-/// So many fit into a record.
+/// The number of marks that fit into a record.
 const BATCH_MARKS: usize = 600;
 const MARK_BYTES: usize = 12;
-/// What the map of marks takes for each.
+/// The memory of one entry in the map of marks.
 const MARK_MEMORY_BYTES: u64 = 36;
 const PAGE_BATCHES: u32 = 100;
 /// How many batches a table keeps while it is only imported.

@@ -108,10 +108,10 @@ pub(crate) struct Report {
     pub(crate) is_dry_run: bool,
     /// Why it stopped then.
     pub(crate) problem: Option<String>,
-    /// What waits for the end of its grace period.
+    /// The files that wait for the end of their grace period.
     #[serde(default)]
     pub(crate) pending: Freed,
-    /// When the first of that is due.
+    /// When the first of those files is due.
     pub(crate) due_ms: Option<u64>,
     /// The objects that were marked up to this time are being deleted.
     pub(crate) deleting_ms: Option<u64>,

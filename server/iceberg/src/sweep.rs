@@ -64,7 +64,7 @@ pub(crate) enum Ownership {
     Marked,
     /// It has the table's UUID. `may_be_orphan` says that its folder is the table's alone.
     Metadata { may_be_orphan: bool },
-    /// Other snapshots may name it.
+    /// A possible orphan. Other snapshots may name it.
     PossibleOrphan,
     /// An empty object that stands for one of its directories. PyArrow writes these.
     DirectoryMarker,
@@ -240,7 +240,7 @@ impl<'a> Sweep<'a> {
             visitor.visit(owned).await
         };
         self.list(&self.folders, visit).await?;
-        // Every writer names its manifest lists so.
+        // Every writer begins the names of its manifest lists with `snap-`.
         let is_list = |(it, _): &Owned| it.key.windows(6).any(|part| part == b"/snap-");
         let (lists, manifests): (Vec<_>, Vec<_>) = manifests.into_iter().partition(is_list);
         for page in manifests.chunks(PAGE_OBJECTS).chain(lists.chunks(PAGE_OBJECTS)) {

@@ -58,7 +58,7 @@ pub(crate) struct Request {
 #[derive(Default)]
 struct Outcome {
     run: Option<Run>,
-    /// What waits for the end of its grace period, and when the first of it is due.
+    /// The files that wait for the end of their grace period, and when the first is due.
     pending: Option<(Freed, Option<u64>)>,
     /// All that was marked up to this time is deleted.
     deleted_ms: Option<u64>,
@@ -142,7 +142,7 @@ impl Warehouse<'_> {
             adopters.add_states(entry, &exports).await?;
             adopters.refresh().await
         };
-        // Marks and expiry destroy nothing, so a doubt about others stops only the deletion.
+        // Marks and expiry destroy nothing, so a failure to find other users of the files stops only the deletion.
         let doubt = Box::pin(find_others).await;
         let marking = self.mark(&found, request, (&live, &adopters, &pending));
         let (run, unreferenced) = Box::pin(marking).await?;

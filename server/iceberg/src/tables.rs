@@ -70,7 +70,7 @@ impl Warehouse<'_> {
                 document
             }
         };
-        // Those that wait find it there, even if it is too large to be cached.
+        // Waiting loads find the shared document, even if it is too large to be cached.
         let text = files.share(&entry, &document).unwrap_or_else(|| document.text.clone());
         Ok(Loaded { entry, document: document.derived(form, text) })
     }

@@ -28,7 +28,7 @@ const FILE_BYTES_MAX: u64 = 128 << 20;
 const START_BYTES: u64 = 32 << 10;
 const MISSING: &str = "it does not exist";
 const OUTSIDE: &str = "it is outside the table's location";
-/// What a set of digests takes for each.
+/// The memory of one entry in a set of digests.
 pub(crate) const DIGEST_BYTES: u64 = 28;
 
 /// Gathers what a walk finds. It moves to the thread that parses the manifests.
@@ -107,7 +107,7 @@ impl<'a, C: Collector> Walk<'a, C> {
     pub(crate) fn add_lists<'b>(&'b mut self, lists: &'b [&str]) -> LocalBoxFuture<'b, Result<()>> {
         Box::pin(async move {
             for (number, lists) in (1..).zip(lists.chunks(FILES_IN_FLIGHT)) {
-                // Nothing else suspends while all were visited before.
+                // Yield here, because nothing else suspends this task if all lists were visited before.
                 if number % CHUNKS_PER_TURN == 0 {
                     self.warehouse.runtime().idle_point().await;
                 }

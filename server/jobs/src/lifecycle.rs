@@ -78,9 +78,9 @@ pub struct LifecyclePass {
     revision: RulesRevision,
     rules: Rc<Rules>,
     page: u32,
-    /// Those that are not done yet.
+    /// The prefixes that are not done yet.
     prefixes: VecDeque<Bytes>,
-    /// Within the first of them.
+    /// The position within the first prefix.
     after: Option<VersionsFrom>,
     succession: VersionEvaluator,
     uploads_after: Option<UploadsFrom>,
@@ -228,11 +228,11 @@ impl LifecyclePass {
         }
     }
 
-    /// What is due on the next page.
+    /// Evaluates the next page, and returns the expiries that are due.
     async fn judge(&mut self, prefix: Bytes) -> Result<Vec<DueExpiry>> {
         let (bucket, after) = (self.bucket.clone(), self.after.clone());
         let list = ListVersions { bucket, prefix, delimiter: None, after, limit: self.page };
-        // Versions that are left out make the others look newer, so nothing becomes due by that.
+        // Skipped versions only make the others look newer, so skipping makes no version due.
         let skip_log = SkippedItems::new(JOB);
         let listing = self
             .lifecycle
@@ -267,7 +267,8 @@ impl LifecyclePass {
         keys.for_each_concurrent(KEYS_IN_FLIGHT, |dues| self.expire_of_key(dues, announce)).await;
     }
 
-    /// In order, up to the first that has changed since it was judged. One that fails holds up no other.
+    /// Expires a key's versions in order, up to the first that has changed since it was evaluated.
+    /// A failure does not stop the others.
     async fn expire_of_key(&self, dues: &[DueExpiry], announce: &impl AsyncFn(&Deletion, Deleted)) {
         for due in dues {
             let version = (due.standing != VersionPosition::Current).then_some(due.name);
@@ -296,7 +297,7 @@ impl LifecyclePass {
         }
     }
 
-    /// Those of the next page. Returns whether it was the last.
+    /// Aborts the due uploads of the next page. Returns whether it was the last.
     async fn abort_uploads(&mut self) -> Result<bool> {
         let (bucket, prefix, after) =
             (self.bucket.clone(), Bytes::new(), self.uploads_after.take());
@@ -331,7 +332,7 @@ impl LifecyclePass {
     /// The bucket as it is now, if these are still its rules. Reads the copy on the set of `key`.
     async fn ruled_bucket(&self, key: &[u8]) -> Result<Rc<Bucket>> {
         let bucket = self.lifecycle.store.registers().bucket_for_key(&self.bucket, key).await?;
-        // Lock and such rules refuse each other, unless they are set at the same moment.
+        // Object lock and rules that delete all versions exclude each other, unless they are set concurrently.
         let clash = bucket.lock.is_some() && self.rules.take_all_versions();
         if bucket.rules != Some(self.revision) || clash {
             return Err(Error::PreconditionFailed);
@@ -346,7 +347,7 @@ impl LifecyclePass {
         Ok(bucket)
     }
 
-    /// Counts a failure. That something has changed since it was judged is none.
+    /// Counts a failure. A change since the evaluation does not count as one.
     fn noted<T>(&self, key: &Bytes, outcome: Result<T>) -> Option<T> {
         self.has_left_work.update(|has| has || outcome.is_err());
         match &outcome {
@@ -371,7 +372,7 @@ impl LifecyclePass {
     }
 }
 
-/// Whether the error only says that something has changed since it was judged.
+/// Whether the error only means that the version, upload or bucket has changed since it was evaluated.
 fn has_changed(error: &Error) -> bool {
     use Error::{NoSuchBucket, NoSuchKey, NoSuchUpload, NoSuchVersion, PreconditionFailed};
     matches!(error, PreconditionFailed | NoSuchKey | NoSuchVersion | NoSuchUpload | NoSuchBucket)

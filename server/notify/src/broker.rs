@@ -71,8 +71,8 @@ impl Brokers {
 }
 
 impl Broker {
-    /// Whether this node can use the broker. A check creates a missing table, topic or exchange,
-    /// so a copy makes none.
+    /// Whether this node can use the broker. A check creates a missing table, topic or exchange, so an inactive copy
+    /// of a deployment does not run one.
     pub(crate) async fn check(&self) -> Result<(), String> {
         match self.store.sets().is_copy() {
             true => Err(basalt_store::Error::InactiveCopy.to_string()),

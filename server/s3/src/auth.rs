@@ -79,7 +79,7 @@ const EXPIRES_SECONDS_MAX: u64 = 7 * 24 * 60 * 60;
 
 const ONE_ALGORITHM: &str = "X-Amz-Algorithm only supports \"AWS4-HMAC-SHA256\"";
 
-/// Fields of a form by which version 2 signs its policy.
+/// The form fields that carry the version 2 signature of a POST policy.
 const FORM_FIELDS_2: [&str; 2] = ["awsaccesskeyid", "signature"];
 
 /// Authenticates the requests of one core.
@@ -98,7 +98,7 @@ pub struct AuthHead<'a> {
     pub headers: &'a HeaderMap,
     /// The SHA-256 of its body, in hexadecimal, where that is known by now.
     pub body_sha256: Option<&'a str>,
-    /// Whom its access key stands for, where that is kept in the store.
+    /// The identity that its access key belongs to, if that is in the IAM store.
     pub claimant: Option<&'a ClaimedIdentity>,
 }
 
@@ -129,7 +129,7 @@ enum SignatureSource {
     Header {
         algorithm: &'static str,
     },
-    /// A link of version 2 does not say when it was signed.
+    /// A presigned URL of version 2 does not state when it was signed.
     Query {
         algorithm: &'static str,
         signed_at_ms: Option<u64>,
@@ -144,7 +144,7 @@ pub struct Authenticated {
     identity: Identity,
     proof: SignatureSource,
     payload: Payload,
-    /// `x-amz-*` parameters of a presigned URL that stand for headers, and what a signature implies of them.
+    /// The `x-amz-*` parameters of a presigned URL that stand for headers, and the headers that a signature implies.
     pub(crate) hoisted: Vec<(String, String)>,
 }
 
@@ -181,9 +181,9 @@ enum Kind<'a> {
     HeaderV2(&'a str),
     QueryV2,
     PostForm,
-    /// This value of the header.
+    /// An `Authorization` header with an unknown scheme, and its value.
     Unknown(&'a str),
-    /// More than one at once.
+    /// More than one authentication method at once.
     Conflicting,
 }
 
@@ -192,13 +192,13 @@ impl<'a> Kind<'a> {
         let mut headers = head.headers.get_all(http::header::AUTHORIZATION).iter();
         let header =
             headers.next().map(|value| std::str::from_utf8(value.as_bytes()).unwrap_or_default());
-        // Without regard to case: a signature that is written oddly is not one that is not there.
+        // Case is ignored, so that an oddly spelled signature is not mistaken for an anonymous request.
         let query_has = |names: &[&str]| {
             let is_one = |name: &str| names.iter().any(|one| one.eq_ignore_ascii_case(name));
             head.target.query.iter().any(|parameter| is_one(&parameter.name))
         };
         let query_v2 = query_has(&["AWSAccessKeyId", "Signature"]);
-        // A session token, the last of them, goes with both versions.
+        // The last parameter is the session token, which both signature versions use.
         let of_4 = PRESIGN_PARAMETERS.len() - usize::from(query_v2);
         let query_v4 = query_has(&PRESIGN_PARAMETERS[..of_4]);
         match (header, query_v4, query_v2) {
@@ -238,7 +238,7 @@ impl Authenticator {
         Self { users, region, takes_version_2, keys: SigningKeys::default() }
     }
 
-    /// The users whom a file declares.
+    /// The users from the users file.
     pub fn declared(&self) -> Rc<FileUsers> {
         Rc::clone(&self.users.declared)
     }
@@ -443,7 +443,7 @@ impl Authenticator {
         Ok(Authenticated { identity, proof, payload, hoisted })
     }
 
-    /// What a claim must say before its signature is looked at: whose it is, and by which secret.
+    /// Checks a claim before its signature is verified. Returns the claimed identity and its secret.
     fn check_claim<'a>(
         &'a self,
         claim: &SignatureClaim<'_>,
@@ -470,7 +470,7 @@ impl Authenticator {
         self.users.find(claim.access_key, claimant, has_token)
     }
 
-    /// Fails unless the claim's signature is that of `text`; gives out the key that verified it.
+    /// Fails unless the claim's signature matches `text`. Returns the key that verified it.
     fn verify_text(
         &self,
         claim: &SignatureClaim<'_>,
@@ -532,8 +532,8 @@ pub fn leaves_out_hash(headers: &HeaderMap) -> bool {
     signed && !headers.has("x-amz-content-sha256")
 }
 
-/// For how many seconds a link says that it is good. One that never was good, or for too long, is forbidden like one
-/// that is not good any more.
+/// Parses the validity of a presigned URL, in seconds. A value below 1 or above the maximum is
+/// denied like an expired URL.
 fn validity(text: &str) -> Result<u64, S3Error> {
     let is_number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     let never = match text.strip_prefix('-') {
@@ -551,7 +551,7 @@ fn validity(text: &str) -> Result<u64, S3Error> {
     Err(denied(never))
 }
 
-/// When a head was signed, as version 4 writes it.
+/// The time at which the request was signed, in the format of version 4.
 fn timestamp(headers: &HeaderMap) -> Result<Cow<'_, str>, S3Error> {
     if let Some(own) = single_header(headers, "x-amz-date")? {
         return Ok(Cow::Borrowed(own));

@@ -27,7 +27,7 @@ use crate::protocol::chunked::{LINE_TOO_LONG, TOO_MANY_TRAILERS};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct S3Error {
     pub code: Code,
-    /// What exactly is wrong, in a sentence of this server's.
+    /// The specific cause, in this server's own words.
     pub message: Cow<'static, str>,
     /// Fields of the document, by S3's names for them.
     details: Vec<(&'static str, String)>,
@@ -80,7 +80,7 @@ impl S3Error {
         Self::new(Code::NotImplemented, format!("{what} is not implemented."))
     }
 
-    /// It is because of this delete marker.
+    /// Adds the headers that name the delete marker which caused the error.
     fn of_marker(mut self, marker: VersionName) -> Self {
         let version = HeaderValue::from_bytes(marker.to_string().as_bytes()).expect("ASCII");
         self.headers.push((DELETE_MARKER, HeaderValue::from_static("true")));
@@ -125,7 +125,7 @@ macro_rules! codes {
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         pub enum Code {
             $($code,)*
-            /// Of the admin API, which has codes of its own.
+            /// An error of the admin API, which has its own codes.
             Refused(Reason),
         }
 

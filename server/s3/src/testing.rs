@@ -115,7 +115,7 @@ impl Body for Frames {
     }
 }
 
-/// A request that a test makes, signs, and spoils.
+/// A request that a test builds, signs and tampers with.
 #[derive(Clone)]
 pub struct TestRequest {
     pub method: &'static str,
@@ -148,13 +148,13 @@ impl TestRequest {
         }
     }
 
-    /// By somebody else than root.
+    /// Makes a user other than root the signer.
     #[must_use]
     pub fn by(self, signer: (&'static str, &'static str)) -> Self {
         Self { signer, ..self }
     }
 
-    /// Signed for temporary credentials, in place of objects.
+    /// Signs for the STS service instead of S3.
     #[must_use]
     pub fn for_tokens(mut self) -> Self {
         self.scope.service = "sts";
@@ -218,7 +218,7 @@ impl TestRequest {
         format!("{}/{}/{region}/{service}/aws4_request", self.signer.0, self.scope.day())
     }
 
-    /// Signs the hash of this body, and does not say it.
+    /// Signs the hash of this body, but omits `x-amz-content-sha256`.
     #[must_use]
     pub fn sign_unsaid(self, body: &[u8]) -> Self {
         self.without("x-amz-content-sha256").sign_with(&sha256_hex(body))
@@ -250,7 +250,7 @@ impl TestRequest {
         self.with("authorization", &authorization)
     }
 
-    /// The parts of the authorization, for what goes on signing.
+    /// The chain that signs chunks, seeded with the request's signature.
     pub fn chain(&self) -> ChunkChain {
         let header = self.header("authorization").expect("the request is signed");
         let seed = header.rsplit("Signature=").next().expect("there is one");
@@ -274,7 +274,7 @@ impl TestRequest {
         wire
     }
 
-    /// Signs by version 2.
+    /// Signs with Signature Version 2.
     #[must_use]
     pub fn sign_2(self) -> Self {
         let request = self.without("x-amz-content-sha256");
@@ -286,8 +286,7 @@ impl TestRequest {
         request.with("authorization", &authorization)
     }
 
-    /// A link of version 2, which ends at that second since 1970. Every header that is there now is
-    /// signed with it.
+    /// Makes a presigned URL of version 2 that expires at this Unix time. It signs every header that is set now.
     #[must_use]
     pub fn presign_2(self, expires: u64) -> Self {
         let mut request = self.without("x-amz-content-sha256").without("x-amz-date");
@@ -381,7 +380,7 @@ struct Ends {
     from_server: Vec<u8>,
     client_closed: bool,
     server_closed: bool,
-    /// The client takes nothing more.
+    /// The client has stopped reading.
     blocked: bool,
     reader: Option<Waker>,
     writer: Option<Waker>,
@@ -419,7 +418,7 @@ impl Pipe {
         let writer = self.ends.borrow_mut().writer.take();
         writer.into_iter().for_each(Waker::wake);
     }
-    /// Bytes that the server did not take yet.
+    /// The number of bytes that the server has not read yet.
     pub fn unread(&self) -> usize {
         self.ends.borrow().to_server.len()
     }

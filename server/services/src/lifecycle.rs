@@ -95,7 +95,8 @@ impl Worker for Lifecycle {
         Some(self.shared.pace.watch())
     }
 
-    /// A copy's rules may be the reason for the restore, and its tiers are the original's.
+    /// It does not run in a restored copy: the rules may be the reason for the restore, and the
+    /// tiers are the original's.
     async fn should_run(&mut self, context: &Context) -> bool {
         !self.shared.store.sets().is_copy() && context.is_owner().await
     }

@@ -38,9 +38,9 @@ use addressing::Address;
 
 pub(super) use addressing::region_of_location;
 
-/// For an answer, and for the next bytes of a body to be taken.
+/// The timeout for a response, and for the target to accept the next bytes of a body.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// For an answer that a target may have to work for: after a long body, or to a completion or a copy.
+/// The timeout for a response that may take the target long: after a long body, or to a completion or a copy.
 const LONG_TIMEOUT: Duration = Duration::from_secs(120);
 /// Bounds a transfer that never stops making progress.
 const TOTAL_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3600);
@@ -50,7 +50,7 @@ const ANSWER_BYTES_MAX: usize = 64 << 10;
 const RETRIES: Retries = Retries::new(5, Duration::from_secs(20));
 /// Errors that S3 asks clients to retry, also when their status is 200 or 400.
 const TRANSIENT_CODES: [&str; 3] = ["InternalError", "RequestTimeout", "SlowDown"];
-/// What says that every other request would fail too.
+/// The error codes which mean that every other request would fail too.
 const CODES_OF_ALL: [&str; 5] = [
     "AuthorizationHeaderMalformed",
     "InvalidAccessKeyId",
@@ -113,12 +113,12 @@ impl RemoteCall {
 /// The reason why a remote request failed.
 #[derive(Clone, Default, Debug)]
 pub struct RemoteError {
-    /// Of the target's answer, if there was one.
+    /// The status of the target's response, if there was one.
     pub(crate) status: Option<StatusCode>,
     pub(crate) code: String,
-    /// For which the target wants requests signed, where it says so.
+    /// The region that the target wants requests signed for, if it names one.
     pub(crate) region: String,
-    /// It is not about what was sent: the target takes nothing now.
+    /// The cause is not this request: the target accepts no requests now.
     pub(crate) is_of_target: bool,
     reason: String,
 }
@@ -151,11 +151,11 @@ impl RemoteError {
         // A longer body is no error document, and parsing it would take many times its length.
         let body = if answer.body.len() <= ANSWER_BYTES_MAX { &answer.body[..] } else { &[] };
         let error = xml::parse(body, "Error").ok();
-        // S3 may say 200 before it knows.
+        // S3 may send status 200 before it knows the outcome, and then an error document.
         if answer.status.is_success() && error.is_none() {
             return None;
         }
-        // Administration refuses in JSON.
+        // The admin API returns its errors as JSON.
         let json: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
         let text = |name: &str| {
             let said = error.as_ref().and_then(|error| error.child_text(name));

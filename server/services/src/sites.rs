@@ -44,7 +44,7 @@ use calls::Call;
 struct SiteGroup<'a> {
     server: &'a SiteReplicator,
     own: Membership,
-    /// By ticket.
+    /// By site ID.
     others: BTreeMap<String, Site>,
 }
 
@@ -67,7 +67,7 @@ impl SiteReplicator {
         (call, query, body): (Call, &Query, &[u8]),
         asking: &AdminCaller<'_>,
     ) -> Result<S3Response, S3Error> {
-        // A peer that a copy answers would take over the copy's changes.
+        // If an inactive copy answered a peer, that peer would apply the copy's changes.
         if self.store.sets().is_copy() && !matches!(call, Call::Info | Call::Status) {
             return Err(basalt_store::Error::InactiveCopy.into());
         }

@@ -64,7 +64,7 @@ impl Tiers {
         let previous = self.identities.stored_tier(name).await?;
         let previous = previous.ok_or(AdminError::from(Reason::TierMissing))?;
         let tier = Tier { access_key, secret, ..previous.settings.clone() };
-        // The check writes, and a copy may need new credentials to read.
+        // An inactive copy skips the check, which writes to the tier. It may still need new credentials to read.
         if !self.store.sets().is_copy() {
             self.check_tier(&tier).await.map_err(refusal)?;
         }
@@ -80,7 +80,7 @@ impl Tiers {
         };
         check().await?;
         self.exchange_tier(name, Some(&tier), None).await?;
-        // A transition that has found the tier had left its receipt before.
+        // Check again: a transition that has found the tier had already stored its reference to it.
         if let Err(failure) = check().await {
             self.exchange_tier(name, None, Some(&tier)).await?;
             return Err(failure);
@@ -171,7 +171,7 @@ impl Tiers {
     async fn find_chunk(&self, tier: &Tier, name: &str) -> Result<Bytes, RemoteError> {
         let fetch = async || self.fetch_chunk(tier, name, Span { start: 0, end: 1 }).await;
         let mut found = fetch().await;
-        // S3 reports a missing key so to those who may read the bucket, but not list it.
+        // S3 reports a missing key as AccessDenied to a caller who may read the bucket, but not list it.
         if found.as_ref().is_err_and(|error| error.code == "AccessDenied") {
             self.check_tier(tier).await?;
             found = fetch().await;

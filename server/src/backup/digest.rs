@@ -25,7 +25,7 @@ impl Digest {
         }
     }
 
-    /// Adds the next bytes of `ranges`, which are offsets with lengths, and takes them off those.
+    /// Adds the next bytes of `ranges`, which are offsets with lengths, and advances `ranges` past them.
     pub(super) fn add_along(&mut self, ranges: &mut VecDeque<(u64, u64)>, mut bytes: &[u8]) {
         while !bytes.is_empty() {
             let (at, length) = ranges.pop_front().expect("the bytes belong to a range");

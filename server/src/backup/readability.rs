@@ -89,7 +89,7 @@ struct Degraded {
     version_id: String,
 }
 
-/// The most that a server of release 0.4.0 can tell.
+/// Lists the damage that the server already knows of. A server of release 0.4.0 cannot report more.
 fn list_known(source: &mut Source) -> Result<Outcome, CommandError> {
     progress::show_line(
         "The server's release cannot read all objects for a backup, so only damage that it has \

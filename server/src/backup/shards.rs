@@ -25,7 +25,7 @@ fn copied(plan: &Plan) -> impl Iterator<Item = &PlannedDrive> {
     plan.drives.iter().filter(|drive| drive.missing.is_none())
 }
 
-/// All drives then work at once.
+/// Starts the verification on all drives, so that they work in parallel.
 pub(super) fn start(source: &mut Source, plan: &Plan) -> Result<(), CommandError> {
     copied(plan).try_for_each(|drive| source.verify(drive).map(drop))
 }

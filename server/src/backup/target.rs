@@ -64,9 +64,9 @@ pub(super) struct Directory {
     path: PathBuf,
     /// Keeps a second backup from taking this one for interrupted.
     _lock: File,
-    /// Each with its final path, and whether it has that already.
+    /// Each file with its final path, and whether it already has that path.
     files: Vec<(File, PathBuf, bool)>,
-    /// Of the last file, the ranges that are still to be written.
+    /// The ranges of the last file that are still to be written.
     unwritten: VecDeque<(u64, u64)>,
     is_complete: bool,
 }

@@ -62,7 +62,7 @@ pub(super) fn segments(segments: impl Iterator<Item = SegmentUse>) -> String {
     )
 }
 
-/// Keys by what they are.
+/// The numbers of keys, by keyspace and state.
 #[derive(Default)]
 pub(super) struct Keys {
     system: u64,
@@ -108,7 +108,7 @@ pub(super) fn verified(verified: &VerifyReport) -> String {
     out
 }
 
-/// What this drive, at `position` of its set, knows of an object. `place` finds a payload here.
+/// Describes an object as stored on this drive, at `position` of its set. `place` locates a payload on the drive.
 pub(super) fn object(
     name: &str,
     incarnation: Incarnation,

@@ -35,7 +35,7 @@ use super::peer_service::RunningPeerService;
 
 /// How long requests may take to finish when the node stops.
 const DRAIN: Duration = Duration::from_secs(30);
-/// Between two looks at whether all connections are closed.
+/// The interval between checks of whether all connections are closed.
 const DRAIN_LOOK: Duration = Duration::from_millis(20);
 
 /// What is known of a connection when it is assigned to a core.
@@ -298,7 +298,7 @@ impl<F: Future<Output = ()> + Clone + 'static> CoreListener<F> {
         self.serves_peers.take();
     }
 
-    /// Waits until the connections of clients are closed, but not for ever.
+    /// Waits for up to [`DRAIN`] until the connections of clients are closed.
     pub(super) async fn drain(&self) {
         let deadline = self.runtime.now().plus(DRAIN);
         while self.clients.count() > 0 {

@@ -168,7 +168,7 @@ pub(super) fn serve_s3(
     let look = move |topic, seen| witness.clone().ask_all(nodes.clone(), topic, seen);
     let ending = shared.ending.clone();
     let (checked, locked_secrets) = (store.clone(), Arc::clone(&shared.locked_secrets));
-    // Who has ordered a restart, and waits for it, may ask before the cores have begun to stop.
+    // A client that has ordered a restart and waits for it may check health before the cores begin to stop.
     let health = move |question| {
         let (overview, store, ending) = (overview.clone(), checked.clone(), ending.clone());
         let is_open = gate.as_ref().is_none_or(|gate| gate.is_ready());

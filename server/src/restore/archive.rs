@@ -10,7 +10,7 @@ use tar_core::parse::{Limits, ParseEvent, Parser};
 
 use super::input::{Entry, Reader, drive_number, is_wanted};
 
-/// A file of 8 TiB with an extent in every 128 KiB.
+/// Enough for a file of 8 TiB with an extent in every 128 KiB.
 const EXTENTS_MAX: usize = 1 << 26;
 /// No data file is longer, and sums of such lengths do not overflow.
 const LENGTH_MAX: u64 = 1 << 50;
@@ -19,9 +19,9 @@ pub(super) struct Archive {
     file: File,
     /// Where the archive begins in the file. `None` for a pipe.
     start: Option<u64>,
-    /// What has been read from the file, but not consumed.
+    /// The bytes that were read from the file, but not consumed.
     ahead: Cursor<Vec<u8>>,
-    /// What is left of the current member, with its padding.
+    /// The remaining bytes of the current member, with its padding.
     unread: u64,
     /// The directory that holds the drives, once one was seen.
     root: Option<String>,

@@ -155,7 +155,7 @@ impl Drive {
         self.staged_file().set_len(length)
     }
 
-    /// The one that was begun last.
+    /// The data file that was begun last.
     pub(super) fn staged_file(&self) -> &File {
         &self.staged.last().expect("a file was begun").0
     }

@@ -14,7 +14,7 @@ const OTHER_BACKUP: &str = "use another backup. Without one, `basalt export` rea
 pub(super) const TRY_ELSEWHERE: &str = "add the missing drives if the backup had them. Otherwise \
     restore it to empty directories, start a server on them, and read its objects";
 
-/// What a superblock says. It stands in for the record that a backup of release 0.4.0 lacks.
+/// The fields of a superblock. They replace the record that a backup of release 0.4.0 lacks.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Label {
     deployment: u128,
@@ -39,14 +39,14 @@ impl Label {
 #[derive(Default)]
 pub(super) struct FoundDrive {
     pub(super) marker: Option<Marker>,
-    /// It has the marker that a server leaves.
+    /// Whether the drive has the marker that a server leaves when it starts on it.
     pub(super) was_started: bool,
     pub(super) files: Vec<FileRecord>,
     pub(super) label: Option<Label>,
 }
 
 pub(super) struct Inventory {
-    /// By their numbers.
+    /// The drives, by number.
     drives: BTreeMap<usize, FoundDrive>,
     has_checksums: bool,
 }
@@ -210,7 +210,7 @@ pub(super) fn check_count(in_backup: usize, named: usize) -> Result<(), CommandE
 }
 
 impl Whole {
-    /// That of any drive.
+    /// The marker of any one drive.
     pub(super) fn marker(&self) -> &Complete {
         &self.drives.iter().flatten().next().expect("a backup has a drive").0
     }

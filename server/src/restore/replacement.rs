@@ -24,7 +24,7 @@ use super::space::{self, Fit, Shortage};
 
 pub(super) struct Replacement {
     drives: Vec<Drive>,
-    /// An interrupted restore has already given up whatever the drives hold.
+    /// An interrupted restore has already abandoned the drives' contents.
     is_resumed: bool,
     has_begun: bool,
     /// The first directory with a drive that is not given up.
@@ -81,7 +81,7 @@ impl Replacement {
         self.has_begun || self.is_resumed
     }
 
-    /// A backup that may not be whole takes the place of no drive, even with consent.
+    /// Refuses to replace any drive with a backup that may be incomplete, even with confirmation.
     pub(super) fn check_trust(&self, whole: &Whole) -> Result<(), CommandError> {
         let Some((path, doubt)) = self.occupied.as_ref().zip(whole.doubt()) else { return Ok(()) };
         Err(CommandError::machine(
@@ -189,7 +189,7 @@ impl Replacement {
         Ok(())
     }
 
-    /// What happens to the drives that the backup left out.
+    /// Describes what happens to the drives that the backup left out.
     pub(super) fn notes(&self, whole: &Whole) -> Vec<String> {
         let note = |drive: &Drive| {
             let (path, foreign) = (drive.path.display(), drive.list(&[Role::Foreign]));

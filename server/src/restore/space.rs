@@ -8,7 +8,7 @@ pub(super) const SPARE_BYTES: u64 = 256 << 10;
 pub(super) struct Room {
     pub(super) file_system: u64,
     pub(super) free_bytes: u64,
-    /// What the removal of the old drive frees.
+    /// The bytes that the removal of the old drive frees.
     pub(super) old_bytes: u64,
 }
 
@@ -23,7 +23,7 @@ pub(super) struct Shortage {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Fit {
     Beside,
-    /// It fits only once the old drives are removed.
+    /// The backup fits only once the old drives are removed.
     InPlace(Shortage),
     Never(Shortage),
 }
@@ -32,7 +32,7 @@ pub(super) fn with_spare(data_bytes: u64) -> u64 {
     data_bytes.saturating_add(data_bytes / SPARE_DIVISOR + SPARE_BYTES)
 }
 
-/// `bytes` are what each drive is to get.
+/// `bytes` has the space that each drive needs.
 pub(super) fn fit(rooms: &[Room], bytes: &[u64]) -> Fit {
     let shortage = |counts_old: bool| {
         rooms.iter().enumerate().find_map(|(drive, room)| {

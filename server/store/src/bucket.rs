@@ -176,7 +176,7 @@ impl Buckets {
         })
     }
 
-    /// Has these replication rules count. Returns the bucket as it was.
+    /// Makes this revision of the replication rules current. Returns the bucket as it was before.
     pub(crate) async fn name_replication(
         &self,
         name: &str,
@@ -185,7 +185,8 @@ impl Buckets {
         Ok(self.change_bucket(name, &|value| Value { replication, ..value }).await?.bucket(name))
     }
 
-    /// Returns what the change was made to. Tools set several things of one bucket side by side.
+    /// Returns the value before the change. It retries, because tools change several settings of a
+    /// bucket concurrently.
     fn change_bucket<'a>(
         &'a self,
         name: &'a str,
@@ -280,7 +281,7 @@ impl Buckets {
                 }
                 None => {}
             }
-            // Never 0 (the system's own), and ordered by nothing: two lives never share one.
+            // Random, so that two buckets of one name never share it. 0 is reserved for the system.
             let incarnation =
                 Incarnation(self.runtime().random_u64().clamp(1, Incarnation::ANY.0 - 1));
             let created_ms = self.runtime().wall().0;
@@ -328,7 +329,7 @@ impl Buckets {
                 self.finish_stale(name, &before, value).await?;
                 return Err(Error::Conflict);
             }
-            // A bucket that is plainly not empty is not closed for the look.
+            // Check first, so that a bucket that is clearly not empty is never closed.
             if !self.is_empty(name, value.incarnation).await? {
                 return Err(Error::BucketNotEmpty);
             }
@@ -342,7 +343,7 @@ impl Buckets {
         })
     }
 
-    /// The second half of a deletion, from "closing" decided by `operation` to deleted or open again.
+    /// The second half of a deletion: after `operation` has decided "closing", deletes or reopens the bucket.
     async fn close(
         &self,
         name: &str,
@@ -356,7 +357,7 @@ impl Buckets {
             Err(error) => Err(error),
         };
         let emptied = match emptied {
-            // A slot may have been decided and cannot be seen to be while the bucket is closing.
+            // A slot may have been decided, which cannot be confirmed while the bucket is closing.
             Err(Error::BucketClosing) => Ok(false),
             emptied => emptied,
         };
@@ -369,7 +370,7 @@ impl Buckets {
             let records = self.registers().cluster_records();
             let stored = records.write(&bucket_key(name), before.unchanged(), None).await?;
             self.registers().publish_bucket(stored).await;
-            // Nothing reads them any more; the deletion does not fail with them.
+            // The settings are never read again, so a failure here does not fail the deletion.
             if let Err(error) = self.remove_settings(incarnation).await {
                 tracing::warn!(bucket = name, %error, "could not remove the settings of a deleted bucket");
             }

@@ -132,7 +132,7 @@ impl Keyring {
         Some(self.wrapping()?.master_key()?.to_owned())
     }
 
-    /// How an object is to be encrypted that is written to a bucket with that `default`.
+    /// The encryption of an object that is written to a bucket with this `default`.
     pub(crate) fn effective_encryption(
         &self,
         default: Option<RequestedEncryption>,
@@ -264,7 +264,7 @@ impl Keyring {
         Ok(ObjectKey::wrap_under_named_key(key, &unnamed, &wrapping).envelope)
     }
 
-    /// The key of an object or upload that is there.
+    /// The key of an existing object or upload.
     pub(crate) async fn unwrap_key(&self, envelope: &Envelope) -> Result<ObjectKey> {
         self.unwrap_key_of(envelope, envelope.encryption()).await
     }

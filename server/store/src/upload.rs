@@ -43,11 +43,11 @@ use crate::rules::replication::Rules;
 use crate::sets::ErasureSets;
 use crate::staging::{Stager, StagerState};
 
-/// Bits of an upload id that are chance; those above are milliseconds since 1970.
+/// The random bits of an upload id; the higher bits are milliseconds since 1970.
 const ID_CHANCE_BITS: u32 = 80;
 
-/// What binds a completion to the slot in which the log of `object` goes on, as it was `read`. The first slot of a
-/// later generation follows no head in particular, but slot 0 of that generation.
+/// The certificate that binds a completion to the next slot in the log of `object`, as it was `read`.
+/// The first slot of a later generation follows slot 0 of that generation instead of a particular head.
 pub(crate) fn binding(object: &Key, read: &KeyRead) -> Option<Certificate> {
     match read.next_slot(object) {
         Slot { generation: generation @ 2.., sequence: 1 } => {
@@ -57,7 +57,7 @@ pub(crate) fn binding(object: &Key, read: &KeyRead) -> Option<Certificate> {
     }
 }
 
-/// The slot of a [`binding`], and the proof that drives are shown for it.
+/// The slot of a [`binding`], and the certificate that is sent to drives for it.
 pub(crate) fn bound_to(base: Option<Certificate>) -> (Slot, Option<Certificate>) {
     (
         base.map_or(Slot::first(1), |base| base.slot.next()),
@@ -65,7 +65,7 @@ pub(crate) fn bound_to(base: Option<Certificate>) -> (Slot, Option<Certificate>)
     )
 }
 
-/// Everything that names one upload.
+/// The keys of one upload, and the settings of its bucket.
 #[derive(Clone)]
 pub struct UploadLocation {
     pub place: KeyLocation,
@@ -75,7 +75,7 @@ pub struct UploadLocation {
     pub quota: Quota,
     pub lock: Lock,
     pub replication: Option<Rc<Rules>>,
-    /// Of its bucket's replication rules.
+    /// The revision of its bucket's replication rules.
     pub revision: Option<RulesRevision>,
     pub encryption: Option<DefaultEncryption>,
     pub object: Key,
@@ -200,7 +200,7 @@ impl Uploads {
         self.layer(&self.state.objects)
     }
 
-    /// The place of the upload that a client names.
+    /// The location of the upload that a client names.
     pub(crate) async fn upload_named(
         &self,
         bucket: &str,
@@ -218,7 +218,7 @@ impl Uploads {
         }
     }
 
-    /// Where the upload's object lives, and what names the upload.
+    /// The upload's location, and a handle that is routed to the set of its object.
     pub(crate) async fn upload_place(
         &self,
         bucket: &str,
@@ -281,7 +281,7 @@ impl Uploads {
         Ok((read, upload))
     }
 
-    /// The upload, if parts may still come.
+    /// The upload, if it still accepts parts.
     pub(crate) async fn open_upload(&self, names: &UploadLocation) -> Result<(KeyRead, Upload)> {
         let (read, upload) = self.upload_value(names).await?;
         if upload.state == State::Open { Ok((read, upload)) } else { Err(Error::NoSuchUpload) }
@@ -326,7 +326,7 @@ impl Uploads {
         self.registers().write_key(names.place.set, write).await.map_err(lost_race)
     }
 
-    /// Ends the upload's register, unless somebody else changed it since `before`.
+    /// Deletes the upload's register, unless another request has changed it since `before`.
     pub async fn end_upload(&self, names: &UploadLocation, before: &KeyRead) -> Result<()> {
         let (key, condition): (Key, Condition) = (names.upload.clone(), before.condition());
         let write = Write::tombstone(key, self.registers().tombstone(), condition, before);
@@ -334,7 +334,7 @@ impl Uploads {
     }
 }
 
-/// Somebody else completed or aborted the upload in between.
+/// Reports a conflict if another request has completed or aborted the upload meanwhile.
 pub(crate) fn lost_race(error: Error) -> Error {
     match error {
         Error::PreconditionFailed | Error::NoSuchKey => Error::Conflict,

@@ -29,7 +29,7 @@ fn statement(effect: &str, actions: &[&str], resources: &[&str]) -> Value {
     json!({ "Effect": effect, "Principal": "*", "Action": actions, "Resource": resources })
 }
 
-/// With the members of `more` in place of its own. `null` removes one.
+/// `object` with the members of `more` in place of its own. `null` removes a member.
 fn changed(mut object: Value, more: Value) -> Value {
     let members = object.as_object_mut().unwrap();
     members.extend(more.as_object().unwrap().clone());

@@ -70,7 +70,7 @@ impl CertificateLoadError {
 
 fn read_pem(file: &Path) -> Result<Vec<u8>, CertificateLoadError> {
     let bytes = fs::read(file).map_err(|error| CertificateLoadError::new(file, error))?;
-    // What is no text is for the reader of PEM to refuse, or to pass over.
+    // Bytes that are not text are left for the PEM parser to reject or skip.
     Ok(text_encoding::narrow(&bytes).map(Cow::into_owned).unwrap_or(bytes))
 }
 
@@ -105,7 +105,7 @@ impl Certificates {
         Ok(Arc::new(config))
     }
 
-    /// Of the certificates that [`Self::load`] would present now.
+    /// The validity periods of the certificates that [`Self::load`] would present now.
     pub fn validities(&self) -> Vec<Validity> {
         let (provider, others) = (provider(), self.subdirectories().unwrap_or_default());
         let of = |directory: &PathBuf| {
@@ -118,8 +118,8 @@ impl Certificates {
         [&self.directory].into_iter().chain(&others).filter_map(of).flatten().collect()
     }
 
-    /// For connections to other nodes. They are trusted if an authority of `CAs`, of this machine, or
-    /// this node's own certificate vouches for them.
+    /// The TLS configuration for connections to other nodes. A node is trusted if its certificate is verified by a CA
+    /// in `CAs`, a system CA or this node's own certificate.
     pub fn load_for_peers(&self) -> Result<Arc<ClientConfig>, CertificateLoadError> {
         TrustRoots::of(&self.directory).load(PEERS)
     }
@@ -162,7 +162,7 @@ impl Certificates {
 /// certificate.
 #[derive(Clone, Debug, Default)]
 pub struct TrustRoots {
-    /// That of the certificates.
+    /// The certificates directory.
     directory: Option<PathBuf>,
     /// A file or directory with more CAs, for one service.
     further: Option<PathBuf>,
@@ -206,7 +206,7 @@ impl TrustRoots {
     /// For connections that ask for `protocol` by ALPN.
     pub fn load(&self, protocol: &[u8]) -> Result<Arc<ClientConfig>, CertificateLoadError> {
         let mut roots = RootCertStore::empty();
-        // What cannot be read of the machine's own is for the other sources to make up for.
+        // System CAs that cannot be read are ignored, since the other sources may suffice.
         roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
         let mut config = self.finish(Arc::new(self.verifier(roots)?));
         config.alpn_protocols = vec![protocol.to_vec()];

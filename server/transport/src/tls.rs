@@ -34,7 +34,7 @@ use record::Library;
 pub use session::Session;
 use session::Socket;
 
-/// Between two looks at the files.
+/// The interval between two checks for changed certificate files.
 const LOOK: Duration = Duration::from_secs(5);
 /// How long a client may take until the connection is secure.
 const HANDSHAKE: Duration = Duration::from_secs(10);
@@ -86,7 +86,7 @@ impl Acceptor {
         Ok(Self { config, clock: runtime.clone() })
     }
 
-    /// Of the certificates in use.
+    /// The validity periods of the certificates in use.
     pub fn validities(&self) -> Vec<Validity> {
         self.config.borrow().1.clone()
     }
@@ -156,7 +156,7 @@ impl SecureStream {
         async move { exhaustion.wait(1).await.expect("it never fails") }
     }
 
-    /// Whether it came to speak the peer protocol.
+    /// Whether the connection has negotiated the peer protocol by ALPN.
     pub fn is_of_peer(&self) -> bool {
         self.session.protocol() == Some(PEERS)
     }
@@ -217,7 +217,7 @@ impl Stream for SecurePeer {
             Pin::new(&mut *self.0.borrow_mut()).poll_write_vectored(context, slices)
         };
         let taken = poll_fn(write).await?;
-        // Nothing waits encrypted while there is nothing more to say.
+        // Flush, so that no encrypted bytes stay buffered if no further write follows.
         poll_fn(|context| Pin::new(&mut *self.0.borrow_mut()).poll_flush(context)).await?;
         Ok(taken)
     }

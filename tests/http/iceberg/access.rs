@@ -167,7 +167,7 @@ fn a_grant_covers_only_its_namespace_or_table() {
         ["sales.a", "hr.rooms"].map(|name| json!({"identifier": identifier(name), "updates": []}));
     assert_eq!(ann.call("POST", "transactions/commit", &json!({"table-changes": changes})).0, 403);
 
-    // A table's location would give her the objects in it.
+    // Choosing a table's location would give Ann access to the objects in it.
     assert_fails(
         ann.try_create("sales.b", Some("s3://bucket/private")),
         403,

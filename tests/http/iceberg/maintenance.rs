@@ -82,7 +82,7 @@ fn the_next_run_finishes_the_deletions_of_one_that_was_interrupted() {
     let mut interrupted = 0;
     for step in 1.. {
         let world = lake();
-        // With this, nothing in the location counts as an orphan.
+        // With a foreign file in the table's location, nothing there counts as an orphan.
         let foreign = put_all(&world, &["a/README"]);
         let writer = old_table(&world);
         world.delay_requests(Duration::from_millis(1));
@@ -273,7 +273,7 @@ fn with_the_default_grace_period_day_30_costs_what_day_6_does() {
     assert_steady_from_day(6, json!({}));
 }
 
-/// Files first go after the retention and the grace period, which is on `first_day`.
+/// `first_day` is the day of the first file deletions, after the retention and the grace period.
 fn assert_steady_from_day(first_day: usize, mut properties: Value) {
     let world = lake();
     start_workers(&world);

@@ -1,4 +1,4 @@
-//! Purges and lifecycle rules delete only what is theirs to delete.
+//! Purges and lifecycle rules delete no files that belong to, or are needed by, another table or owner.
 
 use std::collections::BTreeSet;
 

@@ -24,14 +24,14 @@ const BY_SERVER: (&str, &str) = (ALGORITHM, AES);
 const BY_NAME: (&str, &str) = (ALGORITHM, KMS);
 const PACKAGE: usize = 64 << 10;
 
-/// As after a start with these keys.
+/// Simulates a restart with these keys.
 fn restart(world: &World, wrapping: WrappingKeys) {
     world.store.keyring().wrap_with(wrapping);
     rewrap::start_for_keys(&Runner::new(world.runtime.clone()), &world.store);
     world.simulation.run_for(Duration::from_secs(1));
 }
 
-/// The values of the headers that bring a customer's key.
+/// The values of the three SSE-C headers.
 fn key(byte: u8) -> [String; 3] {
     [AES.to_owned(), BASE64.encode([byte; 32]), content_md5(&[byte; 32])]
 }
@@ -62,7 +62,7 @@ fn by_default(inner: &str) -> String {
     format!("<ApplyServerSideEncryptionByDefault>{inner}</ApplyServerSideEncryptionByDefault>")
 }
 
-/// Fails unless the object is `body`, in all kinds of ranges, and the drives have other bytes.
+/// Asserts that the object reads as `body`, in full and in ranges, and that the drives hold no plaintext.
 fn check(world: &World, name: &str, headers: &Headers, body: &[u8]) {
     assert!(good(get(world, name, headers)).body == body, "{name}");
     let edges =
@@ -87,7 +87,7 @@ fn check(world: &World, name: &str, headers: &Headers, body: &[u8]) {
 fn objects_of_every_size_are_readable_and_not_stored_in_plaintext() {
     let (world, own) = (keyed(), key(1));
     let own = bringing(CUSTOMER, &own);
-    // With the record, in journals, in extents.
+    // The sizes cover data that is stored with the record, in journals and in extents.
     for size in [0, 1, 100, 8170, 8192, PACKAGE, PACKAGE + 1, 300_000, (2 << 20) + 3] {
         let body = bytes(size);
         let (md5, crc) = (content_md5(&body), crc32(&body));
@@ -113,7 +113,7 @@ fn objects_of_every_size_are_readable_and_not_stored_in_plaintext() {
         let head = good(world.ask("HEAD", "/bucket/key", &[&own[..], &[with_sums]].concat(), b""));
         assert_eq!((head.header(CUSTOMER[0]), head.header("x-amz-checksum-crc32")), (AES, &*crc));
         assert_eq!(world.ask("GET", "/bucket", &[], b"").element("Size"), size.to_string());
-        // It stays what it is when it is described anew.
+        // The object stays readable and encrypted after its tags change.
         good(world.ask("PUT", "/bucket/key?tagging", &[], b"<Tagging><TagSet/></Tagging>"));
         check(&world, "key", &own, &body);
     }
@@ -156,7 +156,7 @@ fn an_sse_c_object_reveals_nothing_without_its_key() {
         }
         let source = [("x-amz-copy-source", "bucket/key")];
         refused(&world.ask("PUT", "/bucket/copy", &source, b""), 400, "InvalidRequest");
-        // The key of the copy is not that of its source.
+        // The SSE-C headers for the destination do not decrypt the source.
         let misplaced = [&source[..], &bringing(CUSTOMER, &own)].concat();
         refused(&world.ask("PUT", "/bucket/copy", &misplaced, b""), 400, "InvalidRequest");
         let wrong = [&source[..], &bringing(CUSTOMER_OF_SOURCE, &other)].concat();
@@ -218,7 +218,7 @@ fn invalid_encryption_requests_are_refused_without_echoing_the_key() {
 fn parts_are_encrypted_as_their_upload_is() {
     let (world, own, other) = (keyed(), key(1), key(2));
     let own = bringing(CUSTOMER, &own);
-    // In the record, and in a manifest.
+    // The record lists 3 parts itself; 18 parts need a manifest.
     for (count, asked, brought) in [(3, &[BY_SERVER][..], &[][..]), (18, &own, &own)] {
         let id = begin(&world, "key", asked);
         let target = |number: u32| format!("/bucket/key?partNumber={number}&uploadId={id}");
@@ -239,7 +239,7 @@ fn parts_are_encrypted_as_their_upload_is() {
                 )
             })
             .collect();
-        // A first attempt may end after the one that the client has heard of.
+        // A part's first attempt may finish after the retry whose response the client got.
         good(world.ask("PUT", &target(1), brought, &body[..70_001]));
         let parts: Vec<_> = parts.iter().map(|(number, etag)| (*number, etag.as_str())).collect();
         for _ in 0..2 {
@@ -371,7 +371,7 @@ fn rotating_the_master_key_loses_nothing_and_a_wrong_key_changes_nothing() {
             "never in the clear"
         );
     }
-    // The former key alone is no reason to wrap it with that of the root credentials.
+    // A start with only the former master key must not rewrap the keyring with the root credentials' key.
     restart(&world, WrappingKeys::new([9; 32], vec![[7; 32]]));
     for right in [master(7, &[]), master(8, &[7]), master(8, &[])] {
         restart(&world, right);

@@ -12,19 +12,19 @@ use serde_json::json;
 
 const FORM: &str = "application/x-www-form-urlencoded; charset=utf-8";
 
-/// As SDKs ask: for the service sts, and without saying the hash of the body.
+/// Sends AssumeRole as SDKs do: signed for the service `sts`, and without the payload hash header.
 fn ask(world: &World, signer: (&'static str, &'static str), more: &str) -> Response {
     let body = format!("Action=AssumeRole&Version=2011-06-15{more}");
     let request = TestRequest::new("POST", "/", "").by(signer).with("content-type", FORM);
     world.send(&request.for_tokens().sign_unsaid(body.as_bytes()), body.as_bytes())
 }
 
-/// Leaked: requests of tests hold names for as long as they like.
+/// Leaks the text, because test requests need `'static` credentials.
 fn kept(text: &str) -> &'static str {
     Box::leak(text.to_owned().into_boxed_str())
 }
 
-/// A GET with what was answered.
+/// Sends a GET that is signed with the temporary credentials in `made`.
 fn get(world: &World, made: &Response, target: &str, token: &str) -> Response {
     let signer = (kept(made.element("AccessKeyId")), kept(made.element("SecretAccessKey")));
     let request = TestRequest::new("GET", target, "UNSIGNED-PAYLOAD").by(signer);
@@ -41,7 +41,7 @@ fn temporary_credentials_are_limited_by_their_user_and_their_session_policy() {
     let token = made.element("SessionToken").to_owned();
     assert_eq!(get(&world, &made, "/carols/key", &token).status, 200);
     refused(&get(&world, &made, "/bucket/key", &token), 403, "AccessDenied");
-    // Links say the token too, version 2 as a header that was moved.
+    // Presigned URLs carry the token too. Signature version 2 signs it as a header, which moves to the query.
     let signer = (kept(made.element("AccessKeyId")), kept(made.element("SecretAccessKey")));
     let link = || TestRequest::new("GET", "/carols/key", "").by(signer);
     let mut plain = link();
@@ -102,14 +102,14 @@ fn invalid_or_unauthorized_assume_role_requests_are_refused() {
     assert_eq!(asked(ALICE, "&Policy=%7B%7D"), refused(400, "MalformedPolicy"));
     let made = ask(&world, ALICE, "");
     assert_eq!(made.status, 200, "{made:?}");
-    // Temporary credentials make none.
+    // Temporary credentials cannot call AssumeRole.
     let signer = (kept(made.element("AccessKeyId")), kept(made.element("SecretAccessKey")));
     let body = "Action=AssumeRole&Version=2011-06-15";
     let request = TestRequest::new("POST", "/", "").by(signer).with("content-type", FORM);
     let request = request.with("x-amz-security-token", made.element("SessionToken"));
     let answer = world.send(&request.for_tokens().sign_unsaid(body.as_bytes()), body.as_bytes());
     assert_eq!((answer.status, answer.element("Code")), (403, "AccessDenied"), "{answer:?}");
-    // What was signed for objects asks for none, and the other way round.
+    // A signature for S3 is not valid for STS, and vice versa.
     let request = TestRequest::new("POST", "/", "").by(ALICE).with("content-type", FORM);
     let answer = world.send(&request.sign_unsaid(body.as_bytes()), body.as_bytes());
     assert_eq!(answer.status, 400, "{answer:?}");

@@ -1,4 +1,4 @@
-//! Tiers over HTTP, with a bucket in memory for one.
+//! Tests tiers over HTTP, with an in-memory bucket as the tier.
 
 mod restore;
 mod workers;
@@ -26,12 +26,12 @@ const RULE: &str = "<LifecycleConfiguration><Rule><ID>cold</ID><Status>Enabled</
     <NoncurrentDays>7</NoncurrentDays><StorageClass>COLD</StorageClass></NoncurrentVersionTransition></Rule>\
     </LifecycleConfiguration>";
 
-/// `cold.test/bucket`, for the access key `key`.
+/// The in-memory tier `cold.test/bucket`, which accepts the access key `key`.
 #[derive(Default)]
 struct Other {
     objects: RefCell<BTreeMap<String, Bytes>>,
     is_down: Cell<bool>,
-    /// Otherwise a read of a missing object fails the test.
+    /// Unless this is set, a read of a missing object fails the test.
     has_lost_objects: Cell<bool>,
 }
 
@@ -83,7 +83,7 @@ fn with_other() -> (World, Rc<Other>) {
     (world, other)
 }
 
-/// With that member of its place, or of itself, said otherwise.
+/// Adds the tier, with one member of its document or of the nested `MinIO` object set to `value`.
 fn add(world: &World, (member, value): (&str, &str)) -> TestAdminResponse {
     let place = json!({
         "Endpoint": "http://cold.test", "AccessKey": "key", "SecretKey": "of the tier", "Bucket": "bucket", "Prefix": "moved/",
@@ -177,7 +177,7 @@ fn a_rule_transitions_objects_and_a_tier_in_use_is_removed_only_by_force() {
     let response = world.ask("GET", "/bucket?lifecycle", &[], b"");
     assert!(RULE.contains(response.elements("Rule")[0]), "{}", response.text());
 
-    // As `mc` says it.
+    // `mc` sends the rule without `Days`.
     let without_days = RULE.replace("<Days>0</Days>", "");
     assert_eq!(world.ask("PUT", "/bucket?lifecycle", &[], without_days.as_bytes()).status, 200);
 
@@ -201,7 +201,7 @@ fn a_rule_transitions_objects_and_a_tier_in_use_is_removed_only_by_force() {
     ask(&world, ROOT, "DELETE", "tier/COLD?force=true").is_done();
     refused(&world.ask("GET", "/bucket/key", &[], b""), 503, "ServiceUnavailable");
     add(&world, AS_IT_IS).is_done();
-    // A copy onto itself brings it back.
+    // A copy onto itself moves the object back from the tier.
     assert_eq!(
         world.ask("PUT", "/bucket/key", &[("x-amz-copy-source", "bucket/key")], b"").status,
         200

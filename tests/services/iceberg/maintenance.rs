@@ -171,7 +171,7 @@ impl Writers<'_> {
         (path, files)
     }
 
-    /// It writes a snapshot and a metadata file. Its files must outlast all periods.
+    /// Another catalog writes a snapshot and a metadata file. Its files must outlast all periods.
     async fn commit_in_another_catalog(&self) {
         let (cluster, (name, location)) = (self.clients.cluster, TABLES[0]);
         let (before, table) =

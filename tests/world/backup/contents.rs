@@ -129,7 +129,7 @@ pub(super) type Keys = [Option<Content>; KEYS];
 /// It repeats each operation until that is acknowledged, so at most one is in doubt at any time.
 #[derive(Default)]
 struct Client {
-    /// Before its first operation, and after each that it has begun.
+    /// The client's state before its first operation, and after each that it has begun.
     states: RefCell<Vec<Keys>>,
     acknowledged: Cell<usize>,
     is_stopped: Cell<bool>,

@@ -122,7 +122,7 @@ impl Phase {
         !matches!(self, Self::Drives | Self::Kill | Self::Hang | Self::Power | Self::Mounts)
     }
 
-    /// Of the phases for degraded clusters.
+    /// The scenarios of this phase, if it is one for degraded clusters.
     fn scenarios(self) -> Option<&'static [degraded::Scenario]> {
         match self {
             Self::Heal => Some(degraded::heal::SCENARIOS),

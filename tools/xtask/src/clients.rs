@@ -43,7 +43,7 @@ use install::{Installed, Origin, Program};
 use job::Job;
 use report::{Checks, Table};
 
-/// Clients that the short form has talk to sixteen drives as well: what they hear is the same for all.
+/// The clients that the short run also tests on sixteen drives. The responses are the same for all clients.
 const OF_MANY_DRIVES: [&str; 2] = ["boto3", "mc"];
 const NODES: Shape = Shape { nodes: 4, drives: 1, parity: 2 };
 const READY_LIMIT: Duration = Duration::from_secs(30);
@@ -101,12 +101,12 @@ struct Site {
     endpoint: String,
     address: SocketAddr,
     credentials: Credentials,
-    /// The certificate of the authority that vouches for the server, and trust in it.
+    /// The certificate of the CA that signed the server's, and the trust configuration for it.
     authority: Option<PathBuf>,
     trust: Option<Trust>,
     folder: PathBuf,
     short: bool,
-    /// Part of every bucket's name, so that runs against one server do not meet.
+    /// Part of every bucket's name, so that runs against one server do not collide.
     tag: String,
 }
 
@@ -139,7 +139,7 @@ fn tag() -> String {
     format!("{:08x}", random::fresh_seed() as u32)
 }
 
-/// A client, and what its installation came to.
+/// A client, and the result of its installation.
 struct Subject {
     client: &'static Client,
     installed: Result<Installed>,

@@ -108,7 +108,7 @@ fn unused_dependencies() -> Result<String> {
     let is_installed =
         command::output(command::cargo().args(["machete", "--version"]), LIMIT).is_ok();
     ensure!(is_installed, "cargo-machete is missing; run tools/xtask/install.sh");
-    // `tools/dependencies` uses none of its own.
+    // `tools/dependencies` is left out, because it uses none of its dependencies.
     let folders = ["benches", "engine", "net", "server", "tests", "tools/harness", "tools/xtask"];
     succeed(command::cargo().arg("machete").args(folders))
 }

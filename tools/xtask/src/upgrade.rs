@@ -38,7 +38,7 @@ use crate::{command, random, server};
 const SHAPE: Shape = Shape { nodes: 4, drives: 1, parity: 2 };
 const LARGE_SHAPE: Shape = Shape { nodes: 4, drives: 4, parity: 4 };
 const WRITERS: usize = 3;
-/// What takes longer hangs.
+/// A step that takes longer counts as hung.
 const LIMIT: Duration = Duration::from_secs(180);
 
 /// How the manual keeps nodes of 0.3.0 from failing the writes that are in flight when another node stops.
@@ -207,7 +207,7 @@ struct Story<'a> {
     transfers: Option<Transfers>,
     /// Whether the released nodes get no requests while a node stops.
     pauses: bool,
-    /// Those that each writer has done.
+    /// The number of steps that each writer has done.
     steps: [AtomicU64; WRITERS],
     is_over: AtomicBool,
 }
@@ -291,7 +291,7 @@ fn data_file(fleet: &Fleet, node: usize, drive: usize) -> PathBuf {
     fleet.drive(node, drive).join("basalt.data")
 }
 
-/// By every copy of their superblocks (docs/internals/format.md).
+/// Whether all drives have `format` in every copy of their superblocks (docs/internals/format.md).
 fn all_have_format(fleet: &Fleet, format: u16) -> Result<bool> {
     let drives_of = |node| (0..fleet.shape.drives).map(move |drive| data_file(fleet, node, drive));
     for path in fleet.nodes().flat_map(drives_of) {
@@ -307,7 +307,7 @@ fn all_have_format(fleet: &Fleet, format: u16) -> Result<bool> {
     Ok(true)
 }
 
-/// A node goes back too late: it says why it cannot, ends, and has written nothing.
+/// Rolls a node back too late. It must report why it cannot start, exit, and write nothing.
 fn refusal(fleet: &mut Fleet, old: &Path) -> Result<String> {
     fleet.stop([0])?;
     fleet.launches[0].program = old.to_owned();

@@ -11,7 +11,7 @@ pub(super) const POLYNOMIAL: u64 = 0x9a6c_9329_ac4b_c9b5;
 /// A block has 2^15 bits.
 const BLOCK_BITS_LOG: u32 = crate::units::BLOCK_BYTES.ilog2() + 3;
 
-/// [`super::crc64`] of what is added piece by piece.
+/// Computes [`super::crc64`] incrementally.
 #[derive(Default)]
 pub struct Crc64(u64);
 
@@ -22,7 +22,7 @@ impl Crc64 {
         self.0 = digest.finalize();
     }
 
-    /// Adds a whole block of which this is the CRC.
+    /// Adds a whole block, given its CRC.
     pub fn add_block(&mut self, crc: u64) {
         let bytes = self.0.to_le_bytes();
         let images = bytes.iter().zip(&PAST_BLOCK).map(|(byte, images)| images[usize::from(*byte)]);
@@ -34,7 +34,7 @@ impl Crc64 {
     }
 }
 
-/// For each byte of a CRC, and each of its values, what becomes of it past a block of zeros.
+/// Lookup tables that advance a CRC over one block of zeros, indexed by byte position and byte value.
 static PAST_BLOCK: [[u64; 256]; 8] = past_block();
 
 const fn past_block() -> [[u64; 256]; 8] {
@@ -52,7 +52,7 @@ const fn past_block() -> [[u64; 256]; 8] {
     images
 }
 
-/// What 2^`log` zero bits make of each single bit.
+/// The linear map that advances a CRC over 2^`log` zero bits, as the image of each single bit.
 const fn past_zero_bits(log: u32) -> [u64; 64] {
     let mut map = [POLYNOMIAL; 64];
     let mut bit = 1;

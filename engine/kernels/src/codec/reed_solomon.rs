@@ -55,8 +55,8 @@ impl Codec for ReedSolomon {
     }
 }
 
-/// Parity is the transform of the sum of the inverse transforms of each `width` data pieces. The first half of
-/// the tile has that sum, the second what is added next.
+/// Parity is the transform of the sum of the inverse transforms of each group of `width` data
+/// pieces. The first half of the tile holds that sum, and the second half the next term.
 fn encode(engine: &DefaultEngine, tile: &mut Tile, data: &[&[u8]], parity: &mut [&mut [u8]]) {
     let width = parity.len().next_power_of_two();
     let step_bytes = size_of::<Tile>() / (2 * width);
@@ -81,7 +81,7 @@ fn encode(engine: &DefaultEngine, tile: &mut Tile, data: &[&[u8]], parity: &mut 
     }
 }
 
-/// From the first `data_shards` pieces that are there.
+/// Rebuilds from the first `data_shards` pieces that are present.
 fn rebuild(
     kernel: Kernel,
     data_shards: usize,

@@ -40,7 +40,7 @@ impl Default for Kernel {
 }
 
 impl Kernel {
-    /// Those that this machine can run, the fastest first.
+    /// The kernels that this machine can run, the fastest first.
     pub(super) fn all() -> impl Iterator<Item = Self> {
         [
             #[cfg(target_arch = "x86_64")]
@@ -56,7 +56,7 @@ impl Kernel {
         .flatten()
     }
 
-    /// Streams that it hashes at once.
+    /// The number of streams that the kernel hashes at once.
     pub(super) fn lanes(self) -> usize {
         match self {
             #[cfg(target_arch = "x86_64")]
@@ -65,13 +65,13 @@ impl Kernel {
         }
     }
 
-    /// Streams that it hashes at once without slowing each of them much.
+    /// The number of streams that the kernel hashes at once without slowing each of them much.
     pub(super) fn fast_lanes(self) -> usize {
         if self == Self::Scalar { 2 } else { 8 }
     }
 
-    /// Takes `states[i]` on by the blocks of `inputs[i]`; all inputs are of one length, in whole
-    /// blocks, and no more than there are lanes.
+    /// Advances `states[i]` by the blocks of `inputs[i]`. All inputs have the same length, in whole
+    /// blocks, and there is at most one per lane.
     pub(super) fn run(self, states: &mut [State; LANES_MAX], inputs: &[&[u8]]) {
         let length = inputs[0].len();
         assert!(length.is_multiple_of(BLOCK) && inputs.len() <= self.lanes());
@@ -88,7 +88,7 @@ impl Kernel {
             }
             #[cfg(target_arch = "x86_64")]
             Self::Avx512 => {
-                // Idle lanes hash what the first one does; nobody looks at them.
+                // Idle lanes hash the first lane's input, and their results are ignored.
                 let mut all = [inputs[0]; 16];
                 all[..inputs.len()].copy_from_slice(inputs);
                 // SAFETY: this kernel is made only where the processor has AVX-512F and AVX-512VL.
@@ -125,8 +125,8 @@ fn in_pairs(states: &mut [State], inputs: &[&[u8]]) {
     }
 }
 
-/// What [`steps`] asks for, with AVX-512's functions of three operands and rotations, on vectors of either
-/// width. The immediate of a ternary function is its value for (1,1,1) down to (0,0,0).
+/// The operations that [`steps`] needs, built on AVX-512's ternary logic and rotations, for vectors
+/// of either width. The immediate of a ternary function is its value for (1,1,1) down to (0,0,0).
 #[cfg(target_arch = "x86_64")]
 macro_rules! avx512_ops {
     ($features:literal, $words:ty, $ternary:ident, $add:ident, $everywhere:ident, $rotate:ident) => {
@@ -247,7 +247,7 @@ fn avx512(states: &mut [State; 16], inputs: &[&[u8]; 16]) {
     }
 }
 
-/// Eight states on by the blocks of eight inputs; what a step does is in `$ops`.
+/// Advances eight states by the blocks of eight inputs. `$ops` supplies the operations of a step.
 #[cfg(target_arch = "x86_64")]
 macro_rules! eight_lanes {
     ($states:ident, $inputs:ident, $ops:ident) => {
@@ -282,7 +282,7 @@ macro_rules! eight_lanes {
     };
 }
 
-/// Words of eight lanes, with what AVX-512 has for them.
+/// Words of eight lanes, using AVX-512 instructions.
 #[cfg(target_arch = "x86_64")]
 mod half_of_sixteen {
     use super::*;
@@ -297,7 +297,8 @@ mod half_of_sixteen {
     );
 }
 
-/// Words of eight lanes. As little waits for the newest word as in [`chains`], and by the same means.
+/// Words of eight lanes. As few operations as possible depend on the newest word, by the same
+/// technique as in [`chains`].
 #[cfg(target_arch = "x86_64")]
 mod eight {
     use super::*;

@@ -33,10 +33,10 @@ struct Shard {
     stored: StoredLocation,
 }
 
-/// The shards that have left their places ahead of the walk.
+/// The shards that were freed or moved before the walk reached them.
 #[derive(Default)]
 pub(in crate::drive) struct Departed {
-    /// Each with the mutation that took it away.
+    /// Each shard with the mutation that freed or moved it.
     shards: Vec<(u64, Shard)>,
     passed: Option<PayloadId>,
 }
@@ -49,7 +49,7 @@ impl Departed {
 }
 
 impl State {
-    /// Mutation `number` takes a shard, which was staged under `key`, away from `stored`.
+    /// Records that mutation `number` removes a shard, which was staged under `key`, from `stored`.
     pub(in crate::drive) fn note_departure(
         &mut self,
         (payload, key): (PayloadId, &Key),

@@ -22,7 +22,7 @@ use crate::calls::buckets::{BucketImportReport, Call, Document};
 use crate::calls::listing::ListingMemory;
 use crate::calls::{archive, quota};
 
-/// Of all documents together, unpacked.
+/// The limit on the unpacked size of all documents together.
 const BYTES_MAX: u64 = 64 << 20;
 
 const UNGUARDED: &str = "The lifecycle rules were not imported: without the archive's \
@@ -114,7 +114,7 @@ impl AdminApi {
         Ok(documents)
     }
 
-    /// Buckets that are not there are made.
+    /// Imports an archive, and creates the buckets that do not exist.
     async fn import_settings(
         &self,
         archive: &[u8],
@@ -210,7 +210,7 @@ impl AdminApi {
                 Ok(self.store.buckets().set_quota(bucket, quota::parse(&text)?).await?)
             }
             Document::ObjectLock => self.buckets.import_lock(bucket, &text).await,
-            // MinIO writes it of every bucket, and in XML whatever its name says.
+            // MinIO exports this file for every bucket, and as XML despite its name.
             Document::Targets
                 if xml::parse(&text, "BucketTargets").is_ok_and(|all| all.children.is_empty()) =>
             {

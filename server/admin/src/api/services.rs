@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use super::AdminApi;
 use crate::status::StatusQuery;
 
-/// The rest is worth knowing while drives, the directory or webhooks do not answer.
+/// Limits each check, so that the report arrives even if drives, the directory or webhooks do not answer.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 impl AdminApi {
@@ -68,7 +68,7 @@ impl AdminApi {
         Ok(info.to_string())
     }
 
-    /// Whether each is online, by name. One to which nothing was sent of late may have gone unnoticed.
+    /// Whether each target is online, by name. Targets are probed, because an idle one may have failed unnoticed.
     async fn webhooks(&self) -> BTreeMap<String, bool> {
         self.settings.await_first_load().await;
         let (runtime, transport) = (self.store.runtime(), &*self.transport);
@@ -83,7 +83,7 @@ impl AdminApi {
                     Some(target) => {
                         runtime.timeout(TIMEOUT, target.reaches_broker()).await == Some(true)
                     }
-                    // Every request tries an audit target.
+                    // An audit target needs no probe: every request sends it an entry.
                     None => true,
                 },
             };

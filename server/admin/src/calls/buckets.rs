@@ -60,7 +60,7 @@ impl Call {
 /// A kind of bucket configuration document.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Document {
-    /// First: what else is set may depend on it.
+    /// Comes first, because other settings may depend on it.
     Versioning,
     ObjectLock,
     /// One that is stored in its exported form.
@@ -118,7 +118,7 @@ struct BucketImportStatus {
     notification: Item,
     quota: Item,
     cors: Item,
-    /// Of the bucket itself, and of documents that have no place above.
+    /// An error of the bucket itself, or of a document that has no field above.
     #[serde(skip_serializing_if = "String::is_empty")]
     error: String,
 }
@@ -126,7 +126,7 @@ struct BucketImportStatus {
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Item {
-    /// It was in the archive.
+    /// Whether the document was in the archive.
     is_set: bool,
     #[serde(skip_serializing_if = "String::is_empty")]
     error: String,

@@ -20,7 +20,7 @@ use super::iam::Error;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Call {
     what: KmsOperation,
-    /// Has to be allowed; those of keys, for the one that is named too.
+    /// The action that the caller must be allowed. A call on a key also checks it for that key.
     action: Action,
 }
 
@@ -47,7 +47,7 @@ const CALLS: [KmsRoute; 7] = [
     ("POST", "/key/create", KmsOperation::CreateKey, Action::KeysCreateKey),
 ];
 
-/// Among those of administration, where older clients ask.
+/// The KMS routes within the admin API, which older clients use.
 const OLDER_CALLS: [KmsRoute; 3] = [
     ("POST", "kms/status", KmsOperation::Status, Action::KmsKeyStatus),
     ("GET", "kms/key/status", KmsOperation::KeyStatus, Action::KmsKeyStatus),
@@ -194,7 +194,7 @@ async fn test_key(
     Ok(members.into_iter().filter_map(|(name, text)| Some((name, text?))).collect())
 }
 
-/// Whether what is sealed under the key can be opened.
+/// Reports whether the data that is encrypted under the key can be decrypted.
 async fn status(identities: &Identities, key: &str) -> Result<Value, identity::Error> {
     match identities.keys().await {
         Ok(_) => Ok(json!({ "key-id": key })),

@@ -23,12 +23,12 @@ use basalt_store::Store;
 use super::usage_scanner::{UsageScanResult, UsageScanner};
 use super::{MetricSpec, NodeMetricsWriter, Text};
 
-/// For so long it is believed what a file system said.
+/// How long a file system's count of free inodes is cached.
 const INODES_KEPT: Duration = Duration::from_secs(10);
 
 type SetPosition = (SetIndex, DriveIndex);
 
-/// Of one core, or of several that were added up.
+/// The background metrics of one core, or the sum of several cores.
 #[derive(Default)]
 pub struct Background {
     drives: BTreeMap<SetPosition, Drive>,
@@ -37,7 +37,7 @@ pub struct Background {
     received_bytes: u64,
     expiry: ExpiryCounts,
     settled: u64,
-    /// When a key was settled last, or else when the core began.
+    /// When a key was last settled, or else when the core started.
     settled_at: Moment,
     pub(super) scanned: Option<UsageScanResult>,
 }
@@ -60,7 +60,7 @@ impl Background {
     }
 }
 
-/// Where one core reads it.
+/// The sources from which one core reads its background metrics.
 pub struct Gauges {
     store: Store,
     places: Rc<DeploymentInventory>,
@@ -117,7 +117,7 @@ impl Gauges {
         }
     }
 
-    /// A block device has none.
+    /// The free inodes of a drive's file system; `None` for a block device.
     fn free_inodes(&self, set_position: SetPosition) -> Option<u64> {
         let inodes = Rc::clone(&self.inodes[&set_position]);
         let known = inodes.free.get();

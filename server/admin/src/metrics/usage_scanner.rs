@@ -30,21 +30,21 @@ use futures_util::task::AtomicWaker;
 use super::Text;
 
 const PAGE_VERSIONS: u32 = 1000;
-/// So many times as long as it has listed, a node rests for each node that there is.
+/// A node sleeps for its listing time multiplied by this factor and by the number of nodes.
 const REST_FACTOR: u32 = 50;
-/// A page counts as no longer than this: it has waited for something, and not worked.
+/// The most time that counts for one page. A slower page was waiting, not working.
 const PAGE_TIME_MAX: Duration = Duration::from_millis(100);
-/// Pages between two rests: a small store is seen at once.
+/// The number of pages between two sleeps, so that a small store is scanned without a pause.
 const PAGES_AT_ONCE: u32 = 4;
-/// After a pass that failed.
+/// The delay after a failed pass.
 const RETRY: Duration = Duration::from_secs(10);
-/// Of so many passes it is remembered when they ended: clients look at no more.
+/// How many end times of passes are kept. Clients use no more.
 const ENDS_MAX: usize = 16;
 
-/// MinIO's label of a range, its first value, and the one behind its last.
+/// MinIO's label for a range, its start, and its exclusive end.
 type Range = (&'static str, u64, u64);
 
-/// The sixth spans the four before it.
+/// The size ranges. The sixth spans the four before it.
 const SIZES: [Range; 11] = [
     ("LESS_THAN_1024_B", 0, 1 << 10),
     ("BETWEEN_1024_B_AND_64_KB", 1 << 10, 64 << 10),
@@ -68,7 +68,7 @@ const VERSIONS: [Range; 7] = [
     ("GREATER_THAN_10000", 10_000, u64::MAX),
 ];
 
-/// Keys by the bytes of all their versions, and by how many of these have an id.
+/// Histograms of keys, by the total size of their versions and by the number of versions that have an ID.
 #[derive(Clone, Default)]
 struct Distribution {
     sizes: [u64; SIZES.len()],
@@ -98,9 +98,9 @@ struct ScanCounters {
 /// The passes since the process started.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Cycles {
-    /// How many came to their end.
+    /// The number of completed passes.
     pub(crate) count: u64,
-    /// When the last of those did, the oldest first.
+    /// The end times of the latest completed passes, oldest first.
     pub(crate) ends: Vec<WallMs>,
     /// When the newest pass began.
     pub(crate) began: Option<WallMs>,
@@ -139,11 +139,11 @@ impl UsageScanResult {
 pub(super) struct UsageScanner {
     store: Store,
     nodes: u32,
-    /// Between two passes, as it is set now.
+    /// The current setting for the pause between two passes.
     pause: Setting<Duration>,
-    /// It walks, or pauses.
+    /// Whether a pass, or the pause after it, is in progress.
     is_busy: Cell<bool>,
-    /// Pages since the last rest, and how long they took.
+    /// The pages listed since the last sleep, and how long they took.
     unrested: Cell<(u32, Duration)>,
     scanned: RefCell<UsageScanResult>,
     worker: AtomicWaker,
@@ -280,11 +280,11 @@ impl UsageScanner {
     }
 }
 
-/// Of one bucket, whose versions come in the order of their keys.
+/// Builds the distribution of one bucket from its versions, which arrive in key order.
 #[derive(Default)]
 struct Count {
     distribution: Distribution,
-    /// The last key, empty before the first, and what it has so far.
+    /// The current key (empty before the first), followed by its totals so far.
     key: Bytes,
     bytes: u64,
     ids: u64,

@@ -71,12 +71,12 @@ pub struct Verified {
 pub struct DamagedShard {
     /// As in [`check::Checked::judged`].
     pub payload: String,
-    /// Of what it was written for.
+    /// The name of the version or record that the shard was written for.
     pub name: String,
 }
 
-/// A backup holds every object and secret, so only root may take one. While root's access is off,
-/// an administrator may whose rights already reach all of that.
+/// A backup holds every object and secret, so only root may take one. While root's access is off, so may an
+/// administrator whose rights already give access to all of that.
 pub(crate) fn is_allowed(caller: &AdminCaller<'_>, permits_root: bool) -> bool {
     let needed = [Action::SiteReplicationAdd, Action::ExportIam, Action::ConfigUpdate];
     let stands_in = !permits_root && needed.into_iter().all(|action| caller.may(action));

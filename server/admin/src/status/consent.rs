@@ -1,4 +1,4 @@
-//! Answers the calls with which an operator ends a doubt: that a stepped clock is right, and that a
+//! Answers the calls with which an operator confirms that a stepped clock is right, or that a
 //! restored backup replaces its original.
 
 use basalt_cluster::activation;

@@ -21,14 +21,14 @@ use futures_util::stream::{self, StreamExt};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-/// Where the walks are kept.
+/// The prefix of the stored values that hold heal sequences.
 const WALKS: &str = "walk/";
-/// For so long one question may work before it is answered.
+/// How long one poll may work before it responds.
 const AT_ONCE: Duration = Duration::from_secs(2);
-/// Items of an answer, and those that are examined at the same time.
+/// The most items in one response, and how many are examined concurrently.
 const ITEMS_MAX: u32 = 500;
 const SIDE_BY_SIDE: usize = 8;
-/// A walk that was begun so long ago is forgotten when the next one begins.
+/// A sequence that is older than this is deleted when the next one starts.
 const KEPT_MS: u64 = 7 * 24 * 3_600_000;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -42,7 +42,7 @@ pub struct HealSequenceRequest {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Step {
     Begin(Options),
-    /// The token that the beginning was answered with.
+    /// A poll, with the token that the start request returned.
     GoOn(String),
     Stop,
 }
@@ -173,14 +173,14 @@ impl HealSequences<'_> {
         }
     }
 
-    /// Ends walks. Answers the token of one of them.
+    /// Deletes the selected sequences. Returns the token of one of them.
     async fn forget(&self, is_meant: impl Fn(&HealSequence) -> bool) -> Result<Option<String>> {
         let mut forgotten = None;
         for (token, value) in self.store.values().list(WALKS).await? {
             if decode(&value).is_none_or(|walk| is_meant(&walk)) {
                 let before = self.store.values().get_for_update(&format!("{WALKS}{token}")).await?;
                 match self.store.values().update(before, None).await {
-                    // It goes on just now, and is at its end soon or met again.
+                    // After a conflict the sequence is still being polled. It ends soon, or a later call deletes it.
                     Ok(()) | Err(Error::Conflict) => forgotten = Some(token),
                     Err(error) => return Err(error),
                 }
@@ -213,7 +213,7 @@ impl HealSequences<'_> {
         }
     }
 
-    /// Looks at what comes next. Answers whether there was anything.
+    /// Examines the next bucket or page of versions. Returns `false` if none is left.
     async fn step(&self, walk: &mut HealSequence, items: &mut Vec<Value>) -> Result<bool> {
         let Some((bucket, after)) = walk.at.clone() else {
             let Some(first) = self.bucket_after(walk, "").await? else { return Ok(false) };
@@ -296,7 +296,7 @@ impl HealSequences<'_> {
         self.store.lister().list_versions(list).await
     }
 
-    /// The first bucket behind that name that the walk is about.
+    /// The first bucket after `name` that the sequence covers.
     async fn bucket_after(&self, walk: &HealSequence, name: &str) -> Result<Option<String>> {
         let buckets = self.store.buckets().list().await?.into_iter().map(|bucket| bucket.name);
         let is_meant = |one: &String| walk.bucket.is_empty() || *one == walk.bucket;
@@ -327,7 +327,7 @@ impl HealSequences<'_> {
     }
 }
 
-/// As clients read it of one version.
+/// The result for one version, in the format that clients expect.
 fn item(
     places: &DeploymentInventory,
     number: u64,
@@ -405,7 +405,7 @@ mod tests {
         HealSequenceRequest { bucket: bucket.to_owned(), prefix: prefix.to_owned(), step }
     }
 
-    /// Everything that a walk tells, and how many answers that took.
+    /// Returns all items that a sequence reports, and the number of responses that this took.
     async fn run_to_end(
         walks: &HealSequences<'_>,
         asked: HealSequenceRequest,
@@ -443,7 +443,7 @@ mod tests {
             off.borrow_mut().push(DriveIndex(3));
             let names = (0..700).map(|number| ("one", format!("a/{number:03}")));
             for (bucket, key) in names.chain([("two", "k".to_owned()), ("two", "k".to_owned())]) {
-                // Small ones travel with their records, to drives that are there.
+                // Small payloads are sent with their records, to the drives that are online.
                 let body = vec![1; if bucket == "two" { 100_000 } else { 3 }];
                 let put = Put {
                     bucket: bucket.to_owned(),

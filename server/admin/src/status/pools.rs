@@ -33,7 +33,7 @@ pub(crate) fn message(
             "decommissionInfo": {
                 "startTime": NEVER,
                 "startSize": 0,
-                // Clients call what is free the current size.
+                // For clients, `currentSize` means the free space.
                 "totalSize": sum(|drive| drive.capacity_bytes),
                 "currentSize": sum(|drive| drive.free_bytes),
                 // Unlike the used space, this excludes journals, indexes and freed segments.

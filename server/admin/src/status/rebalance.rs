@@ -71,7 +71,7 @@ impl RebalanceInputs {
         json!({ "ID": format!("to-pool-{}", pools.len() - 1), "pools": pools, "stoppedAt": NEVER })
     }
 
-    /// Says whether the data of the `sources` is stalled, and what holds it up.
+    /// Reports whether the move from the `sources` is stalled, and what blocks it.
     pub(super) fn add_obstacle(
         &self,
         entry: &mut Value,
@@ -126,7 +126,7 @@ impl RebalanceInputs {
                 "versions": keys,
                 "bytes": each(|set| set.bytes).sum::<u64>(),
                 "elapsed": ended_ms.unwrap_or(self.now_ms).saturating_sub(began_ms) * NANOS_PER_MS,
-                // Clients read it with a sign.
+                // Clients parse this as a signed integer.
                 "eta": left_ms.saturating_mul(NANOS_PER_MS).min(i64::MAX as u64),
             },
         })

@@ -70,7 +70,7 @@ impl Cat {
             write_bytes(piece);
             Ok(())
         })?;
-        // Such a store answers a GET of a directory with an empty body.
+        // A store with real directories answers a GET of one with an empty body.
         if is_empty
             && source.is_in_tree_store()
             && (source.name().is_empty() || source.file(version)?.is_none())

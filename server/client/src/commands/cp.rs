@@ -175,7 +175,7 @@ impl Planner<'_> {
             _ if is_folder => None,
             _ => source.file(self.cp.version_id.as_deref())?,
         };
-        // A prefix also matches the neighbours of a name, which nobody expects a move to take.
+        // A prefix also matches other names that begin with it, and users do not expect a move to include those.
         let is_prefix = self.cp.recursive
             && !is_folder
             && !source.is_local()
@@ -213,7 +213,7 @@ impl Planner<'_> {
         self.push(Job { is_named: !self.is_folder, ..job });
     }
 
-    /// `folder` begins the names of the copies.
+    /// `folder` is the prefix of the copies' names.
     fn add_all(&mut self, source: &Location, folder: &str) -> Result<()> {
         let mut listing = self.session.source_listing();
         if self.is_move {

@@ -147,8 +147,8 @@ impl Find {
         Some(self.maxdepth?.checked_sub(1)? + usize::from(!counts_slash))
     }
 
-    /// Scripts for `mc` have patterns for what it compares, which for most ways to write the target
-    /// is the whole path.
+    /// The path that patterns are matched against. Scripts for `mc` expect the same one as in `mc`: the whole
+    /// path, for most ways to write the target.
     fn compared_path<'a>(&self, session: &Session, found: &'a Found) -> &'a str {
         if session.program != Program::Mc {
             return found.relative();

@@ -119,7 +119,7 @@ impl Mirror {
         cp::check_target(std::slice::from_ref(source), target)?;
         if self.remove {
             cp::check_target(std::slice::from_ref(target), source)?;
-            // Unset variables in "$ALIAS/$BUCKET" give these.
+            // Unset variables in "$ALIAS/$BUCKET" produce the targets that are refused here.
             if target.is_store() && !source.is_store() {
                 let cause = format!("--remove would empty every other bucket of `{target}`");
                 return Err(Error::usage(cause, "name a bucket as the target"));

@@ -121,7 +121,7 @@ impl Rm {
         }
         removal.flush();
         if target.is_local() && target.name().is_empty() && !self.dry_run && !keeps_top {
-            // It stays if it still has entries.
+            // The directory stays if it still has entries.
             let _ = deletion::remove_empty_directory(Path::new(target.path()));
         }
         Ok(())
@@ -129,7 +129,7 @@ impl Rm {
 
     fn entries(&self, session: &Session, target: &Location, listing: Listing) -> Result<Entries> {
         let name = target.name().to_owned();
-        // Only `mc` takes a name that is no folder for a prefix, which also matches its neighbours.
+        // Only `mc` treats a name that is not a folder as a prefix, which also matches longer names.
         if self.recursive
             && (name.is_empty() || target.is_local() || session.program == Program::Mc)
         {

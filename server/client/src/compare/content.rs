@@ -28,7 +28,7 @@ pub(super) struct Pair<'a> {
     overwrites: bool,
     verifies: bool,
     verified: Option<&'a Verified>,
-    /// What an earlier run has recorded.
+    /// The verdict that an earlier run recorded.
     verdict: Option<Verdict>,
     /// A store has not said whether it has a checksum.
     has_failed: Cell<bool>,
@@ -52,8 +52,8 @@ impl<'a> Pair<'a> {
         }
     }
 
-    /// Whether the listings are not enough to call them equal. A change of a file's attributes changes
-    /// its inode.
+    /// Whether the listings are not enough to show that the entries are equal. A change of a file's attributes
+    /// changes its inode.
     pub(super) fn is_in_doubt(&self) -> bool {
         let is_upload = self.source.0.is_local() && !self.target.0.is_local();
         !self.looks_equal() || (self.attributes.is_some() && (!is_upload || self.verdict.is_none()))
@@ -74,7 +74,7 @@ impl<'a> Pair<'a> {
         }
     }
 
-    /// A program can date a file back, but not the change of its inode. A download of the target is not newer.
+    /// A program can backdate a file's mtime, but not its ctime. A download of the target does not count as newer.
     fn is_source_newer(&self) -> bool {
         let (from, to) = (self.source.1, self.target.1);
         from.time_of_copy() != to.time_of_copy()
@@ -156,7 +156,7 @@ impl<'a> Pair<'a> {
         match self.stored_checksums(object).into_iter().next() {
             Some(checksum) => has(file, checksum),
             None if !self.is_download_touched() => None,
-            // A new download costs as much as a comparison, and its time spares the next run both.
+            // Downloading again costs as much as comparing, and sets a file time that lets the next run skip both.
             None if self.overwrites && self.attributes.is_none() => Some(false),
             None => {
                 let checksum = Expected::of_file(open(file)?).ok()?;
@@ -181,8 +181,8 @@ impl<'a> Pair<'a> {
     }
 }
 
-/// Other ETags then suggest other content. They do not prove it: the parts may have other sizes, and
-/// some stores give a copied part another ETag.
+/// With equal part counts, different ETags suggest different content. They do not prove it: the part sizes
+/// may differ, and some stores give a copied part another ETag.
 fn has_as_many_parts(one: &Entry, other: &Entry) -> bool {
     let [one, other] = [one, other].map(|it| it.etag.rsplit_once('-').map(|(_, parts)| parts));
     one.is_some() && one == other

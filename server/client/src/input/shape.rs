@@ -15,7 +15,7 @@ use crate::error::{Error, Result};
 pub(crate) const CORRECT_IT: &str = "correct the document";
 
 pub(crate) enum Shape {
-    /// The store checks it.
+    /// Any value. The store validates it.
     Any,
     Text,
     /// A whole number that is not negative.
@@ -24,7 +24,7 @@ pub(crate) enum Shape {
     /// As in `mc`, a name may have any letter case, and a value may be `null`.
     Object(&'static [(&'static str, Shape)]),
     List(&'static Shape),
-    /// The one that has the value's type.
+    /// The alternative that matches the value's type.
     Either(&'static [Shape]),
 }
 

@@ -55,7 +55,7 @@ pub(crate) struct Attributes {
     pub(crate) encryption: Encryption,
 }
 
-/// What a copy must keep even without `--preserve`.
+/// The attributes that a copy must keep even without `--preserve`.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Strictness {
     /// Everything, because the source is deleted.
@@ -73,7 +73,7 @@ pub(super) struct Stored {
     /// The permissions of a local file.
     pub(super) mode: Option<u32>,
     pub(super) has_tags: bool,
-    /// As a query. They need a request of their own.
+    /// The tags as a query string. Reading them takes a separate request.
     pub(super) tags: String,
     lock: Headers,
     encryption: Headers,

@@ -39,7 +39,7 @@ pub(super) fn crc64_base64(value: u64) -> String {
     BASE64_STANDARD.encode(value.to_be_bytes())
 }
 
-/// What the bytes of a whole object must hash to.
+/// The expected checksum of a whole object.
 #[derive(Clone)]
 pub(crate) enum Expected {
     Crc(CrcAlgorithm, u64),

@@ -47,7 +47,7 @@ impl Encryption {
         Ok(())
     }
 
-    /// By the longest prefix of `target`.
+    /// The encryption headers of the longest prefix that matches `target`.
     pub(super) fn headers(&self, target: &RemotePath) -> Option<Headers> {
         let rules = self.rules().filter(|(prefix, _)| covers(prefix, &target.to_string()));
         let headers = match rules.max_by_key(|(prefix, _)| prefix.len())?.1 {
@@ -58,7 +58,7 @@ impl Encryption {
     }
 }
 
-/// An alias counts only as a whole.
+/// An alias matches only in full.
 fn covers(prefix: &str, path: &str) -> bool {
     path.strip_prefix(prefix).is_some_and(|rest| prefix.contains('/') || rest.starts_with('/'))
 }

@@ -27,7 +27,7 @@ impl Retention {
         Some(Self { is_compliance, until_ms: date::parse_iso(header(LOCK_UNTIL)?)? })
     }
 
-    /// Of an object that is written now.
+    /// The default retention of an object that is written now.
     fn by_default(target: &RemotePath) -> Option<Self> {
         let setting = target.setting("object-lock").ok()??;
         let rule = &setting["Rule"]["DefaultRetention"];

@@ -15,7 +15,7 @@ use crate::error::{Error, Result};
 use crate::listing::{Entry, Listing};
 use crate::location::{Location, RemotePath};
 
-/// Of the times that a store lists.
+/// The resolution of the times that a store lists.
 const TIME_RESOLUTION: Duration = Duration::from_secs(1);
 
 fn onto_itself() -> Error {

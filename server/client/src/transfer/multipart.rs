@@ -38,7 +38,7 @@ pub(super) struct Upload<'a> {
     target: &'a RemotePath,
     state: State,
     state_file: Option<StateFile>,
-    /// What the store lists of an earlier run's parts, by number.
+    /// The parts of an earlier run as the store lists them, by number.
     stored: BTreeMap<u64, Value>,
 }
 

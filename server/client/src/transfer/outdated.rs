@@ -19,7 +19,7 @@ use crate::error::{Error, Result};
 use crate::location::{Location, RemotePath};
 use crate::remote::xml;
 
-/// What cannot be read counts as different, so that the copy reports the error.
+/// Unreadable attributes count as different, so that the copy reports the error.
 pub(crate) fn has_other_attributes(
     attributes: &Attributes,
     source: &Location,

@@ -35,7 +35,7 @@ const PRIVATE: u32 = 0o600;
 #[derive(Clone, Copy)]
 pub(super) struct Model<'a> {
     pub(super) path: &'a Path,
-    /// The copy gets all its rights. Otherwise they are only a limit.
+    /// Whether the copy gets all permissions of this file. Otherwise they are only an upper limit.
     pub(super) is_kept: bool,
 }
 

@@ -65,9 +65,9 @@ pub(super) struct Protection {
 pub(super) struct Buckets {
     /// Whether a bucket keeps this kind.
     keeps: Mutex<BTreeMap<(String, Kind), bool>>,
-    /// The bucket has accepted a needed kind without keeping it.
+    /// The buckets that accepted a needed kind of protection without storing it.
     ignores: Mutex<BTreeSet<(String, Kind)>>,
-    /// What a copy has shown of a bucket whose setting the key cannot read.
+    /// Whether a bucket encrypts by default, as learned from a copy if the key cannot read that setting.
     encrypts_by_default: Mutex<BTreeMap<String, bool>>,
     /// The run has warned that the bucket's default retention replaces a source's.
     replaces_retention: Mutex<BTreeSet<String>>,
@@ -75,7 +75,7 @@ pub(super) struct Buckets {
 
 impl Buckets {
     /// Calls `write` with `headers` and those of `wanted`, and again with fewer if the store refuses them.
-    /// An object that `is_trusted_later` does not stay without what it needs.
+    /// With `is_trusted_later`, an object that lacks a needed protection is not left in place.
     ///
     /// A bucket's default encryption takes the place of the source's. If the key cannot read that
     /// setting, the first copy shows it, and the others wait.
@@ -164,8 +164,8 @@ impl Buckets {
         }
         let is_late = |it: &Protection| it.kind == Kind::Lock && lock::is_default_unknown(target);
         let (late, wanted): (Vec<_>, Vec<_>) = wanted.into_iter().partition(is_late);
-        // What is refused or ignored after the write must not leave the target without a copy. Only
-        // plain text in place of an encrypted object never stays.
+        // A protection that is refused or ignored after the write must not leave the target without a copy. The
+        // exception is plaintext in place of an encrypted object, which never stays.
         let is_untried = |it: &&Protection| {
             it.kind != Kind::Encryption && self.known(target, it.kind) != Some(true)
         };

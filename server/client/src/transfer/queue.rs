@@ -47,7 +47,7 @@ struct Run<'a> {
     outage_failures: AtomicU32,
 }
 
-/// The side of a run that lists.
+/// The producer side of a run, which lists the sources and queues the jobs.
 pub(crate) struct Queue<'a> {
     run: &'a Run<'a>,
     jobs: SyncSender<Box<Job>>,

@@ -45,7 +45,7 @@ pub(super) fn take(file: &File, model: &Path) -> io::Result<()> {
     // Only root may give a file away.
     let _ = fchown(file, Some(metadata.uid()), None);
     let is_same_group = fchown(file, None, Some(metadata.gid())).is_ok();
-    // The directory may have passed one on.
+    // The file may have inherited an ACL from its directory.
     let _ = fremovexattr(file, ACL);
     let mode = match acl_of(model) {
         Some(acl) if !is_same_group || fsetxattr(file, ACL, &acl, XattrFlags::empty()).is_err() => {
@@ -56,7 +56,7 @@ pub(super) fn take(file: &File, model: &Path) -> io::Result<()> {
     file.set_permissions(Permissions::from_mode(mode))
 }
 
-/// Those of the permissions `most` that the model and the umask allow. The owner has all of them.
+/// Sets those of the permissions `most` that the model and the umask allow. The owner gets all of them.
 pub(super) fn limit(file: &File, model: &Path, most: u32) -> io::Result<()> {
     let (metadata, own) = (fs::metadata(model)?, file.metadata()?);
     let mode = match acl_of(model) {

@@ -40,7 +40,7 @@ pub(super) struct Object {
     path: RemotePath,
     version: Option<String>,
     listed_bytes: u64,
-    /// Only of an object that is read in parts, or that its store copies.
+    /// Set only for an object that is read in parts, or that its store copies.
     head: Option<Answer>,
 }
 
@@ -58,7 +58,7 @@ impl Object {
         self.head.is_some()
     }
 
-    /// For the end of a copy in parts. Not every store takes a precondition for them.
+    /// Called after a copy in parts, because not every store accepts a precondition for copied parts.
     pub(super) fn check_unchanged(&self) -> Result<()> {
         let identity =
             |it: &Answer| (it.etag.clone(), it.header("last-modified").map(str::to_owned));
@@ -157,7 +157,7 @@ impl Source {
         }
     }
 
-    /// All of a source without parts.
+    /// Reads all of a source that has no parts.
     pub(super) fn whole(&self) -> Result<(Chunk, Stored)> {
         let bytes = match self {
             Self::Object(object) => object.listed_bytes,

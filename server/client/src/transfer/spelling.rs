@@ -11,7 +11,7 @@ use crate::error::{Error, Result};
 use crate::listing::Entry;
 use crate::location::{Location, RemotePath};
 
-/// The name that such a store may use, if it is another.
+/// The normalised name that such a store may use, if it differs from `name`.
 pub(crate) fn plain_spelling(name: &str) -> Option<String> {
     let (path, end) = name.strip_suffix('/').map_or((name, ""), |path| (path, "/"));
     if !path.contains('\\') && !path.split('/').any(|it| matches!(it, "" | "." | "..")) {
@@ -28,7 +28,7 @@ pub(crate) fn plain_spelling(name: &str) -> Option<String> {
     Some(segments.join("/") + end)
 }
 
-/// Whether the store responds to this key with an object that has another.
+/// Whether the store responds to this key with an object that is stored under another key.
 pub(super) fn is_merged(object: &RemotePath) -> Result<bool> {
     match object.head(None) {
         // The store refuses the key, and only its response to the copy says why.
@@ -61,13 +61,13 @@ pub(crate) fn would_replace(source: &Location, target: &Location, name: &str) ->
 pub(super) struct Spellings {
     /// The plain spellings of the other keys that a run has copied.
     seen: Mutex<BTreeSet<String>>,
-    /// Those of the targets that are being written. Keys that may be one object take turns.
+    /// The plain spellings of the targets being written. Keys that may be one object are copied one at a time.
     busy: Mutex<BTreeSet<String>>,
     freed: Condvar,
 }
 
 impl Spellings {
-    /// Runs `copy`, and fails if the store takes `target` for another key that matters.
+    /// Runs `copy`. Fails if the store merges `target` with another key, in a move or if the source has both keys.
     pub(super) fn guard(
         &self,
         job: &Job,

@@ -160,7 +160,7 @@ fn send_stream(
 struct Stream<'a> {
     input: &'a mut (dyn Read + Send),
     part_bytes: Option<u64>,
-    /// What has been read.
+    /// The parts and bytes read so far.
     parts: u32,
     bytes: u64,
     has_ended: bool,

@@ -83,7 +83,7 @@ pub async fn run(store: Store, clock: NodeClock) {
     }
 }
 
-/// Adopts the system clock on the operator's word. Returns the times before that.
+/// Adopts the system clock on the operator's command. Returns the times before that.
 pub async fn confirm(store: &Store) -> Result<Times> {
     let now = store.runtime().times();
     if let Some(clock) = store.runtime().node_clock() {

@@ -34,7 +34,7 @@ pub fn new_clock(now: Times) -> NodeClock {
     NodeClock::new(now, CLOCK_DIFFERENCE_MAX_MS)
 }
 
-/// What a majority of clocks that are close together show.
+/// The time on which a majority of clocks roughly agree.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Agreement {
     middle: WallMs,

@@ -57,7 +57,7 @@ pub struct Record {
     pub left_out: Vec<usize>,
     /// `None` if the server did not read all versions.
     pub unreadable_versions: Option<u64>,
-    /// Those with a damaged shard that were gone from the server before they could be read.
+    /// Versions with a damaged shard that were gone from the server before they could be read.
     #[serde(default)]
     pub doubtful_versions: u64,
     /// The server's check of shards or versions began, and did not finish.
@@ -159,8 +159,8 @@ pub fn is_incomplete(directory: &Path) -> bool {
     !matches!(Marker::read(directory, FILE), None | Some(Marker::Complete(_)))
 }
 
-/// Whether `directory` holds only what an interrupted backup has left. A marker that is cut short may
-/// have said "complete", so it does not condemn a data file.
+/// Whether `directory` holds only the remains of an interrupted backup. A truncated marker may have
+/// said "complete", so a data file beside it does not count as such remains.
 pub fn is_interrupted(directory: &Path) -> bool {
     let Ok(text) = fs::read(directory.join(FILE)) else { return false };
     text.starts_with(INCOMPLETE.as_bytes())

@@ -43,7 +43,7 @@ const SEGMENT_SPACING: u64 = 8;
 const BAD_BLOCKS_MAX: usize = 4;
 static ZEROS: [u8; BLOCK_BYTES] = [0; BLOCK_BYTES];
 
-/// What others put at which byte. They give a refusal its words; anything else is refused as well.
+/// Offsets and signatures of foreign formats. They only name the cause of a refusal; unknown data is refused too.
 const SIGNATURES: [(usize, &[u8], &str); 10] = [
     (0, b"XFSB", "an XFS file system"),
     (0, b"LUKS\xba\xbe", "an encrypted volume"),
@@ -57,7 +57,7 @@ const SIGNATURES: [(usize, &[u8], &str); 10] = [
     (510, b"\x55\xaa", "a partition table or a boot sector"),
 ];
 
-/// Whether the path leads to a block device, or to nothing where only a device can come to be.
+/// Whether the path is a block device, or is missing from a directory in which only devices appear.
 pub fn is_device_path(path: &Path) -> bool {
     match fs::metadata(path) {
         Ok(found) => found.file_type().is_block_device(),
@@ -75,7 +75,7 @@ pub fn is_among_devices(path: &Path) -> bool {
     })
 }
 
-/// A device that is there and can be read.
+/// An existing, readable device.
 pub struct Device {
     path: PathBuf,
     file: File,
@@ -254,7 +254,7 @@ pub(super) fn direct(flags: OFlags) -> OpenOptions {
     options
 }
 
-/// What the first MiB says, or what it holds that is not ours.
+/// The state that the first MiB shows, or a description of the foreign data in it.
 fn head_of(head: &[u8]) -> Result<State, String> {
     let signed = SIGNATURES.iter().find(|(at, signature, _)| head[*at..].starts_with(signature));
     let blocks = || (0..).map(BlockIndex).zip(head.chunks(BLOCK_BYTES));

@@ -29,10 +29,10 @@ use crate::takeover::marker::MARKER_FILE;
 use crate::takeover::space::FileSystemShare;
 use crate::{LAST_RESORT, drives};
 
-/// How long a killed process may take to let its files go.
+/// How long a killed process may take to release its files.
 pub(crate) const LOCK_RELEASE_TIMEOUT: Duration = Duration::from_secs(4);
 pub(crate) const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// A path that does not answer within this has no drive that could be used.
+/// A path that does not respond within this time counts as having no usable drive.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a start waits for the contents of a location.
 const LOOK_TIMEOUT: Duration = Duration::from_secs(30);
@@ -132,7 +132,7 @@ impl LocalDriveLocation {
                     device::wipe_command(&self.place.path)
                 )),
             },
-            // A format that a power cut interrupted before anything was there to lose.
+            // A power cut interrupted the formatting, before the drive held any data.
             None if copies.is_blank_file(storage.geometry().length)
                 && storage.file_count() == 1 =>
             {
@@ -236,8 +236,8 @@ impl LocalDriveLocation {
         Ok(())
     }
 
-    /// A drive is in use here: that its predecessor is gone has been obeyed, or is not so. Nobody waits for
-    /// the file system to take note.
+    /// Records that a drive is in use here, so a replacement marker has been acted on or is wrong.
+    /// Does not wait for the file system.
     fn note_use(&self) {
         let (runtime, path) = (self.runtime.clone(), self.place.path.clone());
         self.runtime.spawn(async move {
@@ -247,9 +247,9 @@ impl LocalDriveLocation {
         });
     }
 
-    /// Opens the data file. After a process was killed, or the drive was fenced, the kernel still holds
-    /// the file for as long as operations on it are in flight; the directory's lock is free at once and
-    /// tells that case from another process that lives.
+    /// Opens the data file. After a process was killed or the drive was fenced, the kernel holds
+    /// the file while operations on it are in flight. The directory's lock is free at once, which
+    /// distinguishes that case from another running process.
     async fn open_file(&self) -> Result<DriveStorage, Error> {
         self.take_lock().await?;
         let hangs = Fault {

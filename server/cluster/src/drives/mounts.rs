@@ -66,7 +66,7 @@ pub(crate) fn missing(directory: &Path) -> Option<MissingMount> {
     missing.map(|mount_point| MissingMount::Listed { mount_point })
 }
 
-/// Takes note of whether a drive that is opened in the directory has a file system mounted there.
+/// Records whether the directory of a drive that is being opened is a mount point.
 pub(crate) fn remember(directory: &Path) -> io::Result<()> {
     let directory = fs::canonicalize(directory)?;
     let note = note_beside(&directory);
@@ -165,7 +165,7 @@ mod tests {
         let note = fs::canonicalize(place.path()).expect("there").join(".basalt-mounted-drive");
         fs::write(&note, "").expect("written");
         assert_eq!(missing(&drive), Some(MissingMount::Noted { note: note.clone() }));
-        // A drive that is opened there all the same has been moved into the directory itself.
+        // A drive that is opened there without the mount has been moved into the directory itself.
         remember(&drive).expect("it may be written to");
         assert!(!note.exists());
     }

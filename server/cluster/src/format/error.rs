@@ -71,7 +71,7 @@ pub enum LayoutMismatch {
 /// What a node waits for.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum BootstrapWait {
-    /// What is to be formed needs each of its nodes, and these have not answered.
+    /// Formatting needs every node of the new sets, and these have not answered.
     Nodes { occasion: FormatReason, nodes: Vec<NodeIndex> },
     /// It needs every drive, and this one of another node cannot be used.
     Drive {
@@ -152,7 +152,7 @@ impl fmt::Display for BootstrapWait {
     }
 }
 
-/// Nodes by their numbers on the command line, which count from one for people.
+/// Displays nodes by their numbers on the command line, counted from 1.
 struct Names<'a>(&'a [NodeIndex]);
 
 impl fmt::Display for Names<'_> {

@@ -218,7 +218,7 @@ fn a_later_start_needs_the_identities_of_a_read_quorum() {
         nodes: vec![NodeIndex(1), NodeIndex(2), NodeIndex(3)],
     };
     assert_eq!(decided(one, 0), Decision::Wait(waiting));
-    // What is half formed elsewhere was formatted all the same.
+    // A drive on another node that is still forming counts as formatted too.
     let two = vec![
         LocationContents::Unreached,
         ours(1, false),

@@ -134,7 +134,7 @@ async fn check_without(
     call: CallPeer<'_>,
 ) -> Result<(), MaintenanceBlocker> {
     let check = async |set| {
-        // The last look may be older than the stop of the previous node.
+        // The last poll may be older than the stop of the previous node.
         let mut state = probe::drives(store, places, set).await;
         state.minio = state_of(last, set).and_then(|last| last.minio);
         check_set(store, &state, stopping).await.map(|()| (state, stopping(set)))

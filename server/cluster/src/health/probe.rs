@@ -20,14 +20,14 @@ use super::state::{Answers, SetState};
 use crate::layout::DeploymentInventory;
 use crate::supervisor::liveness;
 
-/// How long drives may take to answer: a second in which the core listens.
+/// How long drives may take to answer: one second, not counting stalls of this core.
 const TIMEOUT_POLLS: u32 = 4;
 /// A larger drive goes on comparing while it serves, so that a start after a crash stays short.
 const COMPARISON_WAIT_MAX: Duration = Duration::from_secs(3);
 const COMPARISON_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Gives drives without peers time to find out that they are torn copies, before the first look
-/// calls them healthy.
+/// Gives drives without peers time to find out that they are torn copies, before the first poll
+/// reports them as healthy.
 pub(super) async fn await_comparisons(store: &Store) {
     let (sets, clock) = (store.sets(), store.runtime());
     let deadline = clock.now().plus(COMPARISON_WAIT_MAX);
@@ -90,7 +90,7 @@ pub(super) async fn ask(store: &Store, set: SetIndex, drives: DriveSet) -> Answe
     answers
 }
 
-/// As [`drives`], and whether objects are pending heal. `backlog` carries that from look to look.
+/// As [`drives`], and whether objects are pending heal. `backlog` carries that from poll to poll.
 pub(super) async fn look(
     store: &Store,
     places: &DeploymentInventory,

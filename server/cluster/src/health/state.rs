@@ -25,7 +25,7 @@ pub enum State {
 impl State {
     pub const ALL: [Self; 4] = [Self::Healthy, Self::Degraded, Self::ReadOnly, Self::Unavailable];
 
-    /// The state of the cluster: that of its worst set. Before the first look no set is known to work.
+    /// The state of the cluster: that of its worst set. Before the first poll no set is known to work.
     pub fn of_all(sets: &[SetState]) -> Self {
         sets.iter().map(SetState::state).max().unwrap_or(Self::Unavailable)
     }
@@ -93,8 +93,8 @@ pub(super) enum CopyVerdict {
     OlderThanMove,
 }
 
-/// What the drives of a set answered in one look. A status alone does not show that a drive serves requests, so each
-/// drive is also sent an ordinary request, the probe.
+/// The replies of a set's drives in one poll. A status alone does not show that a drive serves
+/// requests, so each drive is also sent an ordinary request, the probe.
 #[derive(Default)]
 pub struct Answers {
     pub(crate) statuses: Vec<(DriveIndex, DriveStatus)>,
@@ -108,7 +108,7 @@ pub struct Answers {
     pub(crate) read_only: DriveSet,
 }
 
-/// An erasure set as one look found it.
+/// The state of an erasure set at one poll.
 pub struct SetState {
     pub set: SetIndex,
     pub quorums: Quorums,

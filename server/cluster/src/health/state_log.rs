@@ -10,7 +10,7 @@ use crate::layout::DeploymentInventory;
 
 pub(crate) struct Redundancy {
     places: Rc<DeploymentInventory>,
-    /// By set: the message that was logged last, and the one of the last look.
+    /// By set: the message that was logged last, and that of the last poll.
     known: Vec<(String, String)>,
 }
 
@@ -21,7 +21,7 @@ impl Redundancy {
         Self { known: known.collect(), places }
     }
 
-    /// To be called after each look.
+    /// To be called after each poll.
     pub(crate) fn see(&mut self, sets: &[SetState]) {
         for set in sets {
             if let Some(message) = self.change(set) {

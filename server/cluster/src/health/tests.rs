@@ -72,7 +72,7 @@ fn start_writers(store: &SimStore) -> Rc<Cell<usize>> {
     written
 }
 
-/// The states of a look each second.
+/// Polls the set once a second, and returns its states.
 async fn states(store: &SimStore, backlog: &mut Backlog, looks: usize) -> Vec<State> {
     let mut states = Vec::new();
     for _ in 0..looks {

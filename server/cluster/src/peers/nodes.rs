@@ -17,7 +17,7 @@ use futures_util::future::{LocalBoxFuture, join_all};
 use super::connection::NodePeers;
 use crate::connectivity::Connectivity;
 
-/// How long a node may take to say how it is.
+/// How long a node may take to report its status.
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// How long it may take to answer a health check, for which it asks drives.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
@@ -37,7 +37,7 @@ pub enum NodeState {
     Serving(Description),
     /// It runs, and does not serve yet.
     Starting,
-    /// It is not connected, or says nothing.
+    /// It is not connected, or does not respond.
     Away,
 }
 
@@ -51,7 +51,7 @@ impl Nodes {
         node == self.this || self.peers.as_ref().is_some_and(|peers| peers.is_connected(node))
     }
 
-    /// What this node says of itself.
+    /// The status that this node reports.
     pub fn describe(&self) -> Description {
         let connected = self.peers.as_ref().map_or_else(Vec::new, NodePeers::serving);
         Description {

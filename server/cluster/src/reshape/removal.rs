@@ -1,7 +1,7 @@
 //! Deletes the drives of the pool that a reshape has removed, and reports those that it keeps.
 //!
-//! Invariant: a drive is deleted only by a serving node, on the word of the committed plan, and only if its
-//! own superblock shows that it took part in that reshape and in nothing later.
+//! Invariant: a drive is deleted only by a serving node, if the committed plan requires it, and
+//! only if its own superblock shows that it took part in that reshape and in nothing later.
 
 use std::io;
 use std::path::{Path, PathBuf};

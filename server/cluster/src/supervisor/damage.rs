@@ -21,9 +21,9 @@ use basalt_store::membership::other_drives::OtherDrives;
 
 use super::{DriveLocation, DriveSupervisor};
 
-/// From the finding to the first time. Then twice as long each time, up to the most.
+/// The delay between finding the damage and the first reread. It then doubles each time, up to the maximum.
 const READ_AGAIN: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(300));
-/// Between two lines about a salvage.
+/// The interval between log lines about a salvage.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
@@ -100,7 +100,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         }
     }
 
-    /// Whether the set has everything without this place, which is missing.
+    /// Whether the set has all its data without this drive, which is the only missing one.
     async fn can_be_spared(&self, store: &Store) -> bool {
         let muster = store.membership().count_quorum(self.set).await;
         muster.missing == 1

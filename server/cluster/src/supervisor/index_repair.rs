@@ -22,7 +22,7 @@ use super::{DriveLocation, DriveSupervisor};
 
 /// Until the next attempt after one that failed. The delay doubles with each failure.
 const RETRY_AFTER: Duration = Duration::from_secs(2);
-/// Its maximum where the drive stayed online, and where it went offline in vain.
+/// The maximum of that delay: if the drive stayed online, and if it went offline without success.
 const CHECK_AFTER_MAX: Duration = Duration::from_secs(60);
 const REBUILD_AFTER_MAX: Duration = Duration::from_secs(6 * 3600);
 /// For this long after the drive goes offline, consensus steps wait for it instead of failing. A write needs the drive
@@ -30,7 +30,7 @@ const REBUILD_AFTER_MAX: Duration = Duration::from_secs(6 * 3600);
 const HOLD_MAX: Duration = Duration::from_secs(2);
 const HOLD_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// How far the repair is. It outlasts the openings of the drive.
+/// The progress of the repair. It is kept when the drive is reopened.
 #[derive(Default)]
 pub(super) struct IndexRepair {
     step: Cell<Step>,
@@ -150,7 +150,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         }
     }
 
-    /// Fails where a rebuild is known to be in vain, or the set cannot do without the drive now.
+    /// Fails if a rebuild is known to be futile, or the set cannot do without the drive now.
     async fn can_rebuild(
         &self,
         drive: &Drive<R, B::Storage>,

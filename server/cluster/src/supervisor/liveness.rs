@@ -23,9 +23,9 @@ pub const RESPONSE_POLL_STEP: Duration = Duration::from_millis(250);
 /// A drive is dead after this timeout, if that is also `FACTOR` times as long as half of the others needed.
 const TIMEOUT: Duration = Duration::from_secs(3);
 const FACTOR: u32 = 4;
-/// After this it is dead, however the others do.
+/// After this timeout a drive is dead, even if the others are as slow.
 const SHARED_STALL_TIMEOUT: Duration = Duration::from_secs(30);
-/// A drive is at work if it ends this many transfers in one step. A hard disk ends about thirty.
+/// A drive counts as working if it completes this many transfers in one step. A hard disk completes about thirty.
 const WORKING_TRANSFERS: u32 = 8;
 
 /// Sleeps in `naps` steps, so that a stalled core can process responses between steps.
@@ -37,7 +37,7 @@ pub async fn sleep_in_steps(clock: &impl Clock, naps: u32) {
 
 pub type SetPosition = (SetIndex, DriveIndex);
 
-/// How long the drives of a node take to answer. Its cores share it; each drive takes the lock once a second, or a nap.
+/// The response times of a node's drives. Its cores share it; each drive takes the lock once a second, or once a step.
 #[derive(Clone, Default, Debug)]
 pub struct StallDetector(Arc<Mutex<Drives>>);
 
@@ -45,13 +45,13 @@ type Drives = BTreeMap<SetPosition, DriveStall>;
 
 #[derive(Clone, Copy, Default, Debug)]
 struct DriveStall {
-    /// Since the drive was asked.
+    /// The time since the drive was asked.
     present: Duration,
-    /// The part of that after which it was last seen at work.
+    /// How far into that time the drive was last seen completing transfers.
     worked: Duration,
-    /// What its last answer took.
+    /// The latency of its last response.
     last: Duration,
-    /// When that came.
+    /// When that response arrived.
     heard: Moment,
 }
 
@@ -134,7 +134,7 @@ mod tests {
         stalls
     }
 
-    /// For how long these drives are silent, nap by nap, until the first of them is dead.
+    /// Lets these drives miss step after step, and returns the time until the first of them is dead.
     fn until_dead(stalls: &StallDetector, silent: &[u8]) -> Duration {
         for naps in 1.. {
             let dead = silent.iter().filter(|drive| {
@@ -199,7 +199,7 @@ mod tests {
             );
         }
         assert!(!stalls.goes_on(position(3), Moment::default(), after(RESPONSE_POLL_STEP)));
-        // They are well again, and it is not.
+        // The other three are fast again, and the fourth still does not respond.
         for drive in 0..3 {
             assert_eq!(stalls.ended(position(drive), after(RESPONSE_POLL_STEP)), None);
         }

@@ -23,7 +23,7 @@ pub(super) enum Kind {
     Seal,
     /// A step of the protocol that the journal makes durable.
     Journal,
-    /// A look at keys that are not in memory.
+    /// A lookup of keys that are not in memory.
     Index,
     Other,
 }
@@ -55,7 +55,7 @@ pub(super) struct Meter {
     failures: Cell<u64>,
     silences: Cell<u64>,
     queued_transfers: Cell<u32>,
-    /// By kind: of an even period, and of an odd one.
+    /// By kind: the times of an even period, and of an odd one.
     times: RefCell<[[Times; 2]; Kind::NAMES.len()]>,
 }
 
@@ -72,9 +72,9 @@ pub struct MeterSnapshot {
     pub waiting: u64,
     /// Requests that found the drive down, or failed by its fault.
     pub failures: u64,
-    /// How often it was set aside because it did not answer.
+    /// How often the drive was taken out of use because it did not respond.
     pub silences: u64,
-    /// Of the kinds that were asked for lately.
+    /// The mean latency of each kind that was requested recently.
     pub means: Vec<(&'static str, Duration)>,
 }
 

@@ -29,14 +29,14 @@ use releases::RecentReleases;
 
 /// Shorter than the restart of a restored set.
 const SET_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Between two steps, while another worker or a timer is awaited and otherwise.
+/// The interval between steps: while waiting for another worker or a timer, and otherwise.
 const BUSY_INTERVAL: Duration = Duration::from_secs(1);
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 /// The pause after a step without progress.
 const STALLED: Backoff = Backoff::new(BUSY_INTERVAL, Duration::from_secs(30));
 /// How long a decommission waits for an offline drive of its pool.
 const OFFLINE_DRIVE_TIMEOUT: Duration = Duration::from_secs(60);
-/// Between two lines about progress.
+/// The interval between log lines about progress.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 const OWNER_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const SAVE_INTERVAL: Duration = Duration::from_secs(2);
@@ -99,7 +99,7 @@ async fn withdraw_when_online(
     std::future::pending().await
 }
 
-/// Writes what has moved whenever that has changed. It goes on beside the work, whose walks may take days.
+/// Stores the totals whenever they have changed. It runs alongside the work, whose scans may take days.
 async fn save_totals_forever(
     store: &Store,
     set: SetIndex,
@@ -238,7 +238,7 @@ impl SetRebalancer {
         });
     }
 
-    /// Does what is next for the set.
+    /// Takes the next rebalancing step for the set.
     async fn advance(&mut self, reporter: &Reporter) -> Result<Activity> {
         let (set, rebalancer) = (self.set, self.store.rebalancer());
         self.store.registers().current_assignment().await?;
@@ -410,7 +410,7 @@ impl SetRebalancer {
         })
     }
 
-    /// A move needs every drive in the map, and nobody should have to replace one in order to retire it.
+    /// A move needs every drive in the map, and an operator should not have to replace a drive just to retire it.
     async fn drop_offline_drives(&mut self, offline: DriveSet) -> Result<()> {
         let now = self.store.runtime().now();
         self.offline_since.take_if(|(drives, _)| *drives != offline);
@@ -569,7 +569,7 @@ impl SetRebalancer {
 struct Report {
     began: Moment,
     reported: Moment,
-    /// Keys that there are to go through, about.
+    /// The approximate number of keys to process.
     all: u64,
 }
 

@@ -21,9 +21,9 @@ pub struct Tolerance {
     pub drives: usize,
     pub sets: usize,
     pub set_drives: usize,
-    /// Any so many drives can be lost.
+    /// The number of drive losses that the pool always survives.
     pub parity: usize,
-    /// Any so many nodes can be lost.
+    /// The number of node losses that the pool always survives.
     pub node_losses: usize,
 }
 
@@ -73,13 +73,13 @@ impl Tolerance {
         self.drives >= before.drives && self.data_drives() <= before.data_drives()
     }
 
-    /// Whether it does not tolerate more either.
+    /// As [`Self::holds_no_more_than`], and it tolerates no more failures than `before` either.
     pub fn gains_nothing_over(self, before: Self) -> bool {
         self.holds_no_more_than(before) && !before.tolerates_less_than(self)
     }
 
-    /// The layout with the fewest drives beyond these that tolerates as much as `before`, and that
-    /// holds more if these are no fewer drives than `before` has.
+    /// The smallest extension of this layout that tolerates as many failures as `before`. It must also have more
+    /// capacity than `before`, unless this layout has fewer drives than `before`.
     pub fn nearest_good(self, before: Self, classes: StorageClasses) -> Option<Self> {
         let is_good = |other: &Self| {
             !other.tolerates_less_than(before)

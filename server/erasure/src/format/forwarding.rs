@@ -21,15 +21,16 @@ const HAS_GIVEN_IDS: u8 = 16;
 /// The contents of a forwarding record.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ForwardingRecord {
-    /// Where the log goes on.
+    /// The set on which the log continues.
     pub to: SetIndex,
-    /// What it goes on from.
+    /// The head from which the log continues.
     pub head: Head,
 }
 
-/// The seal that follows `head` where the log goes on in `to`. Its metadata: that set (u16), the slot of
-/// the head (generation u32, sequence u32), kind (u8), what it says of versions (u8: 1 anything, 2 null version, 4 the predecessor is kept, 8 an origin, 16 given ids;
-/// the origin, generation u32, sequence u32), operation (u128), then the head's own metadata.
+/// The forwarding record that follows `head` when the log continues on `to`. Its metadata: that set
+/// (u16), the slot of the head (generation u32, sequence u32), kind (u8), lineage flags (u8: 1 has
+/// a lineage, 2 null version, 4 the predecessor is kept, 8 has an origin, 16 external ids), the
+/// origin (generation u32, sequence u32), operation (u128), then the head's own metadata.
 pub fn seal((slot, record): &Head, to: SetIndex, operation: OperationId) -> Record {
     let lineage = record.lineage();
     let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
@@ -53,14 +54,14 @@ pub fn seal((slot, record): &Head, to: SetIndex, operation: OperationId) -> Reco
     Record::encode(&Fields {
         kind: Kind::Moved,
         operation,
-        // What is sealed is not superseded: its predecessors are whatever they were.
+        // The forwarded head is not superseded, so the state of its predecessors does not change.
         lineage: lineage.map(|_| Lineage::default()),
         metadata: metadata.freeze(),
         ..record.fields()
     })
 }
 
-/// What `record` seals, byte for byte; `None` if it is no seal.
+/// Decodes a forwarding record, restoring its head byte for byte; `None` if `record` is not one.
 pub fn sealed(record: &Record) -> Option<ForwardingRecord> {
     let mut metadata = record.metadata();
     if record.kind() != Kind::Moved || metadata.remaining() < PREFIX_BYTES {

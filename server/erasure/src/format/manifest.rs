@@ -9,7 +9,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 const MAGIC: &[u8; 8] = b"BSLTMAN1";
 const HEADER_BYTES: usize = 16;
-/// A completion proposes its record more than once, and has no copy of a payload in hand then.
+/// Too large to be co-staged: a completion proposes its record more than once, and has no copy of the payload then.
 const BYTES_MIN: usize = COPY_BYTES_MAX as usize + 1;
 
 pub struct Manifest {

@@ -54,21 +54,21 @@ pub struct ObjectBody {
     wanted: Option<(OperationId, Span)>,
     /// Set if the body may share its reads.
     download: Option<Rc<Download>>,
-    /// Where what is read is encrypted.
+    /// Set if the payloads are encrypted.
     decryptor: Option<Box<ChunkDecryptor>>,
     /// Follows the decryptor, if a payload is compressed.
     decompressor: Option<Box<FrameReader>>,
     /// Why the index of a compressed payload could not be read.
     failure: Option<Box<Error>>,
-    /// Where it is on a tier.
+    /// Set if the data is on a tier.
     fetching: Option<Box<TieredDataReader>>,
     minio: Option<Box<MinioBody>>,
-    /// What was requested of the only payload with the digests.
+    /// The shards of the only payload that were requested with the digests.
     pub early: EarlyRequests,
 }
 
 impl ObjectBody {
-    /// It takes room in memory as it is read, and waits for it. It may share reads with other downloads.
+    /// Makes the body reserve read memory as it is read, and wait for it. It may share reads with other downloads.
     pub fn with_admission(mut self) -> Self {
         self.turn.admission = Some(self.payload_io.read_budget().clone());
         if let Some((object, span)) = self.wanted
@@ -135,7 +135,7 @@ impl ObjectBody {
         self.decryptor = Some(Box::new(ChunkDecryptor::new(key.cipher)));
     }
 
-    /// These bytes of a payload that came along with its record.
+    /// Bytes `span` of a payload that was received with its record.
     pub fn in_memory(self, copy: &Bytes, span: Span) -> Self {
         Self { bytes: Some(copy.slice(span.start as usize..span.end as usize)), ..self }
     }
@@ -294,8 +294,8 @@ impl ObjectBody {
         Ok(all.freeze())
     }
 
-    /// What is to be read of the next payload, by its part number and length, for `span` of the object. It begins at
-    /// byte `start` of that, which is moved to its end.
+    /// The range to read of the next payload, given by its part number and length, for `span` of the
+    /// object. The payload begins at byte `start` of the object; `start` is advanced to the payload's end.
     fn select(
         &mut self,
         (part, bytes): (u16, u64),
@@ -327,14 +327,14 @@ impl ObjectBody {
         }
     }
 
-    /// Has drives keep what is still to come. Whether it is there.
+    /// Asks drives to keep the remaining payloads. Returns whether they are present.
     fn keep(&mut self) -> impl Future<Output = bool> + use<> {
         let (payloads, payload_io) = (Arc::<[_]>::from(self.payloads()), self.payload_io.clone());
         self.listed = Some(payload_io.add_long_read(payloads.clone()));
         async move { payload_io.sets().keep(payloads.iter().cloned()).await }
     }
 
-    /// Those of which bytes are still to come.
+    /// The payloads that still have unread bytes.
     fn payloads(&self) -> Vec<Layout> {
         if let Some(inner) = self.minio.as_ref().and_then(|minio| minio.payloads()) {
             return inner.payloads();
@@ -420,7 +420,7 @@ impl ObjectBody {
         true
     }
 
-    /// The first bytes of the first payload, where all others are there as well.
+    /// The first bytes of the first payload, provided that all other payloads are present too.
     async fn first(&mut self) -> Result<Option<Bytes>> {
         self.kept = Some(self.payload_io.runtime().now());
         let is_long = !self.later.is_empty()
@@ -518,7 +518,7 @@ impl Body for ObjectBody {
     }
 }
 
-/// What answers for a version that is lost.
+/// Fails if the version is lost.
 pub fn refuse_lost(set: SetIndex, record: &Record) -> Result<()> {
     match record.kind() {
         Kind::Lost => Err(Error::Lost { set, version: record.version() }),

@@ -35,16 +35,16 @@ use crate::sets::query::{DriveQuery, HUNG_AFTER, LAST_RESORT};
 use crate::span::Span;
 use read_copy::ReadCopyRequest;
 
-/// Object bytes that a window aims at where memory is scarce. Elsewhere it is a run: one read of each drive, with the
-/// checksums.
+/// The target size of a window, in object bytes, when memory is scarce. Otherwise a window is a
+/// run: one read of each drive, with the checksums.
 pub(super) const NARROW_BYTES: u64 = 4 << 20;
 /// A growing window is the bytes that the client has taken without a pause, divided by this.
 const GROWTH_DIVISOR: u64 = 4;
 /// New readers expect a slow client for this long after another one was slow.
 const EXPECT_SLOW: Duration = Duration::from_secs(1);
-/// So much is verified before anything is given out: until then a failure can be answered with a status.
+/// This many bytes are verified before any is returned: until then a failure can still be reported as a status.
 const FIRST_BYTES: usize = 1 << 20;
-/// Each wait for a drive that is late is so many times as long as the one before.
+/// Each wait for a late drive is this many times as long as the one before.
 const LONGER: u32 = 4;
 /// After this long a window fails.
 const DEADLINE: Duration = Duration::from_secs(20);
@@ -53,9 +53,9 @@ const DEADLINE: Duration = Duration::from_secs(20);
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct WindowCounts {
     pub read: u64,
-    /// A shard was missing or wrong.
+    /// Windows rebuilt because a shard was missing or corrupt.
     pub rebuilt_missing: u64,
-    /// None was, as far as is known.
+    /// Windows rebuilt although no shard is known to be missing or corrupt.
     pub rebuilt_slow: u64,
     /// Payloads that came from a read copy, and needed no window.
     pub from_read_copies: u64,
@@ -76,25 +76,25 @@ impl std::ops::AddAssign for WindowCounts {
 /// Reads bytes `span` of one payload, in order.
 pub struct PayloadReader {
     payload_io: PayloadIo,
-    /// What is being read.
+    /// The key that is being read.
     key: Key,
     layout: Layout,
-    /// What is still to be asked for, in bytes of the payload.
+    /// The bytes of the payload that are not requested yet.
     ahead: Span,
     /// The next byte to return.
     position: u64,
     /// The bytes returned since the windows were last released, by earlier parts too.
     resumed_bytes: Option<u64>,
-    /// The window that is given out, and the one after it.
+    /// The window that is being returned, and the one after it.
     current: Option<Requested>,
     following: Option<Requested>,
     download: Option<Rc<Download>>,
     /// A shared window was lost at this byte, so the reader reads the one there itself.
     lost_at: Option<u64>,
-    /// Pieces of the current one that were verified ahead.
+    /// Pieces of the current window that were verified in advance.
     ready: VecDeque<Bytes>,
     turn: ReadAdmission,
-    /// Shards that turned out missing or wrong: asked for last.
+    /// Shards that were missing or corrupt. They are requested last.
     avoid: ShardSet,
     /// Shards that were reported to their drives as corrupt.
     reported: ShardSet,
@@ -120,7 +120,7 @@ impl ReadAdmission {
         }
     }
 
-    /// The room for `bytes` (none where none is needed), if it is there at once.
+    /// Reserves `bytes` of memory if that is possible without waiting. Without admission, no permit is needed.
     fn at_once(&self, bytes: u64) -> Option<Option<Permit>> {
         match &self.admission {
             Some(admission) => admission.try_admit(bytes).map(Some),
@@ -138,7 +138,7 @@ enum Requested {
 struct WindowRead {
     gathered: WindowShards,
     asked: DriveQuery,
-    /// Shards that will not come; and those of them whose drives may have them in a moment.
+    /// Shards that will not arrive; and those of them whose drives may be back shortly.
     failed: ShardSet,
     away: ShardSet,
     /// The shards whose drives have answered, with or without them.
@@ -339,7 +339,8 @@ impl PayloadReader {
         Ok(bytes)
     }
 
-    /// Asks for the window after it too, where there is room. Nothing is held while room is waited for.
+    /// Returns the next window, and prefetches the one after it if there is memory. It holds no
+    /// memory while it waits for some.
     async fn next_window(&mut self) -> Result<Option<Requested>> {
         if self.following.is_none()
             && !self.join_shared_window()
@@ -350,7 +351,7 @@ impl PayloadReader {
             if self.turn.admission.is_some() {
                 self.payload_io.sets().wait_for_room(self.set()).await;
             }
-            // Other drives may be in doubt by now.
+            // Plan again, because other drives may have become suspect during the wait.
             self.begin(self.plan(window), room);
         }
         let next = self.following.take();
@@ -441,7 +442,7 @@ impl PayloadReader {
         })));
     }
 
-    /// The shards to ask for where `wanted` are: others, where one of these is in doubt and k others are not.
+    /// The shards to request for `wanted`: other shards, if a wanted one is doubtful and k others are not.
     fn first_choice(&self, wanted: ShardSet, doubtful: ShardSet) -> ShardSet {
         if wanted.is_disjoint(doubtful) {
             return wanted;
@@ -454,7 +455,7 @@ impl PayloadReader {
         others | ((wanted - self.avoid) & self.shards_that(|lag| lag.to_try(now)))
     }
 
-    /// `count` of the shards `among`, those first that are likely to come.
+    /// `count` of the shards `among`, preferring those that are likely to arrive.
     fn likeliest(&self, among: ShardSet, count: usize) -> ShardSet {
         let (sound, lagging) = (among - self.avoid, self.shards_that(Lag::lagging));
         let classes = [sound - lagging, sound & lagging, among & self.avoid];
@@ -490,7 +491,7 @@ impl PayloadReader {
         let began = self.payload_io.runtime().now();
         let ends = began.plus(DEADLINE);
         let (mut since, mut patience) = (began, self.payload_io.sets().late_after(&reading.asked));
-        // Those that are not counted on any more, whatever is known of their drives.
+        // Shards that are no longer expected, regardless of the state of their drives.
         let mut overdue = ShardSet::EMPTY;
         // On an overloaded set, shards that are only late are replaced if the budget for extra requests allows it.
         let mut is_paid = false;
@@ -509,7 +510,7 @@ impl PayloadReader {
             let coming = self.layout.shards_on(reading.asked.open);
             let expected = usable | (coming - overdue - self.shards_that(Lag::lagging));
             let others = self.every() - reading.gathered.came() - reading.failed - coming;
-            // Of the wanted shards alone fewer than k may have been asked for, and too few blocks of each.
+            // If only the wanted shards were requested, they may be fewer than k, and too few blocks of each.
             let lacking = wanted - expected;
             let needs_more = expected.len() < needed && !others.is_empty();
             if !lacking.is_empty() && (needs_more || !can_rebuild(lacking)) {
@@ -528,7 +529,7 @@ impl PayloadReader {
                 if reading.away.is_empty() || std::mem::replace(&mut insists, true) {
                     return Err(unreadable);
                 }
-                // Without the drives that could not be reached it fails: they may be back in a moment.
+                // The read would fail without the unreachable drives. Retry them, since they may be back shortly.
                 let away = std::mem::replace(&mut reading.away, ShardSet::EMPTY);
                 let requests = self.requests(&reading.gathered, away);
                 let sets = self.payload_io.sets();

@@ -24,13 +24,13 @@ use crate::shared_memory::{Account, Lease};
 
 /// How long the drives may take for one step.
 const STEP_DEADLINE: Duration = Duration::from_secs(20);
-/// When more drives are read than need be, because some of those are late.
+/// After this long, further drives are read because some of the first are late.
 const OTHERS_AFTER: Duration = Duration::from_secs(1);
 
 /// The runs of one payload that are read and written at the same time, if there is memory.
 pub(super) const RUNS_IN_FLIGHT: usize = 2;
 
-/// Makes shards of `layout` durable on the drives that lack them. Returns what became of each.
+/// Makes shards of `layout` durable on the drives that lack them. Returns the result for each drive.
 pub(crate) async fn rebuild_shards(
     payload_io: &PayloadIo,
     memory: &Account,
@@ -49,7 +49,8 @@ pub(crate) async fn rebuild_shards(
     rebuild.outcomes()
 }
 
-/// Writes one run of the open, unsealed shards on `lacking`, read from `sources` if they answer. Returns what became of each.
+/// Writes one run of the open, unsealed shards on `lacking`, read from `sources` if they answer.
+/// Returns the result for each drive.
 pub(crate) async fn rebuild_run(
     payload_io: &PayloadIo,
     key: &Key,
@@ -58,7 +59,7 @@ pub(crate) async fn rebuild_run(
     sources: DriveSet,
     lacking: DriveSet,
 ) -> Vec<(DriveIndex, Result<()>)> {
-    // Every write in flight may be at this after a restart, so its memory counts.
+    // After a restart every write in flight may do this at once, so its memory must be admitted.
     let shards = usize::from(layout.data_shards) + 2 * lacking.len();
     let bytes = (Window::run(layout, run).shard_bytes() * shards) as u64;
     let _room = match payload_io.read_budget().admit(bytes, payload_io.runtime()).await {
@@ -78,7 +79,7 @@ struct Rebuild<'a> {
     key: &'a Key,
     layout: &'a Layout,
     wanted: Vec<RebuildTarget>,
-    /// Shards that were late or not there before: they are read last.
+    /// Shards that were late or missing before. They are read last.
     lame: Cell<ShardSet>,
 }
 
@@ -86,7 +87,7 @@ struct Rebuild<'a> {
 struct RebuildTarget {
     drive: DriveIndex,
     shard: usize,
-    /// Why it will not.
+    /// Why the drive will not get the shard.
     failed: OnceCell<Error>,
 }
 
@@ -172,8 +173,8 @@ impl Rebuild<'_> {
         .await;
     }
 
-    /// The bytes in the window of every shard that is still wanted, by shard. Those of which they cannot be had
-    /// are given up.
+    /// The window's bytes of every shard that is still wanted, by shard. A target whose bytes
+    /// cannot be obtained is marked as failed.
     async fn read(&self, window: Window) -> Vec<Option<Bytes>> {
         let mut shards = vec![None; self.layout.shards()];
         let (sound, unanswered) = self.read_sound(window, &mut shards).await;
@@ -183,7 +184,7 @@ impl Rebuild<'_> {
         if sound >= needed {
             let rebuilt = rebuild(self.layout, &shards, lacking, window.shard_bytes());
             for (shard, bytes) in rebuilt {
-                // A small shard stays in its drive's memory for a while, and is to keep no buffer of a core.
+                // A small shard stays in its drive's memory for a while, and must not pin a core's buffer.
                 let is_kept = self.layout.is_small();
                 shards[shard] = Some(if is_kept { Bytes::copy_from_slice(&bytes) } else { bytes });
             }
@@ -202,8 +203,7 @@ impl Rebuild<'_> {
         shards
     }
 
-    /// Reads shards until k are there. Returns how many came that are sound, and the shards of which nothing was
-    /// heard.
+    /// Reads shards until it has k. Returns the number of intact shards, and the shards whose drives did not reply.
     async fn read_sound(&self, window: Window, shards: &mut [Option<Bytes>]) -> (usize, ShardSet) {
         let set = SetIndex(self.layout.set);
         let (layout, payload_io) = (self.layout, self.payload_io);
@@ -247,7 +247,7 @@ impl Rebuild<'_> {
         (sound, unanswered)
     }
 
-    /// The shards to read first, k of those that nobody wants, and all others.
+    /// The k shards to read first, preferably not those being rebuilt, and all other shards.
     fn sources(&self) -> (Vec<usize>, Vec<usize>) {
         let set = SetIndex(self.layout.set);
         let backed_off = self.payload_io.sets().backed_off(set);
@@ -271,8 +271,8 @@ impl Rebuild<'_> {
         self.wanted.iter().filter(|wanted| wanted.failed.get().is_none())
     }
 
-    /// One step on the drives that are still to get their shards. Those that do not say that it is done are given
-    /// up.
+    /// Runs one step on the drives that are still to get their shards. A drive that does not
+    /// confirm it is marked as failed.
     async fn have_done(&self, request: impl Fn(usize) -> Request) {
         let set = SetIndex(self.layout.set);
         let requests: Vec<_> =

@@ -8,7 +8,7 @@
 //! bytes never change. They hold what the drives store, so each request decrypts with its own key.
 //!
 //! Invariant: no download waits for memory here. It reads from the drives if no window can be evicted
-//! for it, or if its window has expired. A slow client thus delays nobody.
+//! for it, or if its window has expired. A slow client thus delays no other.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;

@@ -23,14 +23,14 @@ use budgets::TierBudget;
 /// A request to a tier. Names are relative to the tier's prefix.
 #[derive(Clone, Debug)]
 pub enum TierRequest {
-    /// Whether it takes, gives back and removes a tier chunk.
+    /// Checks that the tier can store, return and delete a tier chunk.
     Check,
     Send {
         name: String,
         bytes: Bytes,
         md5: [u8; 16],
     },
-    /// It is answered with exactly these bytes.
+    /// The response is exactly these bytes.
     Fetch {
         name: String,
         span: Span,
@@ -39,7 +39,7 @@ pub enum TierRequest {
     Find {
         name: String,
     },
-    /// What is not there is removed.
+    /// Also succeeds if the object does not exist.
     Remove {
         name: String,
     },

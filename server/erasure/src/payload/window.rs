@@ -23,32 +23,32 @@ pub(super) const SLICE_BYTES: usize = 64 << 10;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Window {
     pub(super) span: Span,
-    /// Bytes of each shard, whole blocks but for the shard's end: a range within one run.
+    /// The range of each shard, within one run. It covers whole blocks, except at the shard's end.
     pub(super) shard: Span,
 }
 
 /// Payload bytes that are contiguous in one shard.
 pub(super) struct Piece {
     pub shard: usize,
-    /// What the window has of its stripe, in bytes of each shard.
+    /// The window's part of the piece's stripe, in bytes of each shard.
     pub stripe: Span,
-    /// Counted from there.
+    /// The piece's range, relative to the start of `stripe`.
     pub within: Range<usize>,
 }
 
-/// A window of one shard as its drive gave it.
+/// A window of one shard as its drive returned it.
 pub(super) struct Unverified {
     /// Where it begins in the shard.
     start: u64,
     bytes: Bytes,
     /// One for each block; `None` for a small shard, which was verified whole.
     checksums: Option<Box<[u64]>>,
-    /// What the blocks came to when they arrived from another node.
+    /// The CRCs of the blocks, computed when they arrived from another node.
     crcs: Option<Box<[u64]>>,
 }
 
 impl Unverified {
-    /// The bytes `span` of the shard, which begin with a block, if they are right.
+    /// The bytes `span` of the shard, if they pass verification. `span` must begin at a block boundary.
     pub(super) fn verified(&self, layout: &Layout, shard: usize, span: Span) -> Option<Bytes> {
         let (start, end) = ((span.start - self.start) as usize, (span.end - self.start) as usize);
         if let Some(checksums) = &self.checksums {
@@ -68,12 +68,12 @@ impl Unverified {
     }
 }
 
-/// What is wrong with a shard's answer.
+/// Why a drive's reply has no usable shard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ShardFault {
     /// The drive does not have it, or not now.
     Missing,
-    /// The bytes are not those that were written.
+    /// The shard is corrupt.
     Wrong,
 }
 
@@ -195,14 +195,14 @@ impl Window {
         Request::ReadRun { payload: layout.payload, first_block, blocks, keeps }
     }
 
-    /// The window's bytes of shard `shard`, if the reply has them and they are right.
+    /// The window's bytes of shard `shard`, if the reply has them and they pass verification.
     pub fn verify(&self, layout: &Layout, shard: usize, reply: Reply) -> Result<Bytes, ShardFault> {
         self.take(layout, shard, reply)?
             .verified(layout, shard, self.shard)
             .ok_or(ShardFault::Wrong)
     }
 
-    /// As [`Self::verify`], without a look at any block.
+    /// As [`Self::verify`], without verifying any block.
     pub(super) fn take(
         &self,
         layout: &Layout,
@@ -259,7 +259,7 @@ impl Window {
     }
 }
 
-/// The shards `missing`, `length` bytes long, from at least k of the others.
+/// Rebuilds `length` bytes of the shards `missing` from at least k of the others.
 pub(crate) fn rebuild(
     layout: &Layout,
     shards: &[Option<Bytes>],

@@ -172,7 +172,7 @@ impl Registers {
     /// Returns `false` in any other case, and the caller then needs [`Self::read_key`].
     pub async fn forward_log(&self, one: &Move, key: &Key) -> Result<bool> {
         if key.space() == Keyspace::Versions {
-            // Its object has to go first.
+            // The log of its object has to move first.
             return Ok(false);
         }
         // The copy expires with the generation from before both reads, as in `take_over`.

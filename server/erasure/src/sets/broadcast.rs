@@ -77,7 +77,7 @@ impl ErasureSets {
         answers
     }
 
-    /// What each drive reports a key, from all drives that answer.
+    /// The digest of a key from each drive that answers.
     pub async fn digests(&self, set: SetIndex, key: &Key) -> BTreeMap<DriveIndex, Digest> {
         let drives = self.mailbox().drive_count(set) as u8;
         let request = || Request::Digest { key: key.clone(), payload: false };
@@ -111,7 +111,8 @@ impl ErasureSets {
         (0..self.mailbox().drive_count(set) as u8).map(DriveIndex).collect()
     }
 
-    /// Has drives of a set do something about a bucket, durably, and says which did. At least R do.
+    /// Sends a request about a bucket to drives of a set, and returns those that made it durable.
+    /// Fails unless at least R did.
     pub async fn on_quorum(
         &self,
         set: SetIndex,
@@ -123,7 +124,7 @@ impl ErasureSets {
         for send in self.tries() {
             let others = drives.iter().copied().filter(|drive| !done.contains(drive)).collect();
             let take = &mut |drive, reply| {
-                // A claim is a question about its status to a node of an earlier release.
+                // A node of an earlier release treats a claim as a status request.
                 done.extend(matches!(reply, Reply::Done | Reply::Status(_)).then_some(drive));
                 let has_enough = done.iter().filter(votes).count() >= self.quorums(set).read;
                 if has_enough { Gathered::Enough } else { Gathered::TooFew }
@@ -145,7 +146,7 @@ impl ErasureSets {
         Err(Error::Unavailable { set, action: "close the bucket", short_by })
     }
 
-    /// What every drive in the map answers, while all of them vote and the map is of `generation`.
+    /// The replies of every drive in the map. Fails unless all of them vote and the map is of `generation`.
     pub async fn ask_all<T>(
         &self,
         set: SetIndex,

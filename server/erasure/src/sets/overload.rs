@@ -1,6 +1,6 @@
 //! Queues a core's work for an overloaded erasure set, and refuses the requests that would wait too long.
 //!
-//! Work waits here, and not at the drives: no timeout runs meanwhile, and work that nobody awaits leaves
+//! Work waits here, and not at the drives: no timeout runs meanwhile, and work whose caller is gone leaves
 //! the queue. New requests and the next windows of transfers share one queue, so neither starves the other.
 //! Only a request that has not begun is refused. [`Congestion`] decides when there is room.
 

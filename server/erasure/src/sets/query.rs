@@ -32,9 +32,9 @@ use crate::api::StorageClass;
 
 /// How long drives may take to answer one step of the protocol.
 pub const STEP_DEADLINE: Duration = Duration::from_secs(5);
-/// An answer that others could do without is waited for so many times as long as it usually takes.
+/// The wait for an optional reply is this many times its usual latency.
 const LATE_FACTOR: u32 = 2;
-/// Where extra requests have used up their budget, others are asked only after this.
+/// If the budget for extra requests is used up, other drives are asked only after this long.
 pub(crate) const LAST_RESORT: Duration = Duration::from_secs(1);
 /// A drive counts as hung if it replies this much later than those that suffice without it. A
 /// frozen node is suspected sooner, and its drives then count as offline.
@@ -45,7 +45,7 @@ const BACKOFF_STEP: Duration = Duration::from_millis(5);
 const BACKOFF_DOUBLINGS_MAX: u32 = 5;
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
 
-/// The longest wait for an answer that could be done without, of a drive that writes.
+/// The longest wait for an optional reply from a drive that writes.
 pub(crate) const HEDGE_DELAY_MAX: Duration = Duration::from_millis(50);
 
 /// The minimum wait for late replies. Giving up too early causes shard rebuilds, objects on fewer
@@ -183,13 +183,13 @@ impl DriveQuery {
         }
     }
 
-    /// Takes in a later question of the same kind.
+    /// Merges a later query of the same kind into this one.
     pub(crate) fn add(&mut self, later: Self) {
         self.replies = std::mem::replace(&mut self.replies, Replies::none()).and(later.replies);
         self.open |= later.open;
     }
 
-    /// An answer that has come already.
+    /// A reply that has already arrived, if any.
     pub(crate) fn try_next(&mut self) -> Option<(DriveIndex, Reply)> {
         self.replies.try_next().inspect(|(drive, _)| self.open.remove(*drive))
     }
@@ -275,7 +275,7 @@ impl ErasureSets {
         clock.timeout(deadline.since(clock.now()), next).await.flatten()
     }
 
-    /// How long an answer is waited for that others could do without.
+    /// How long to wait for an optional reply.
     pub(crate) fn hedge_delay(&self, set: SetIndex, work: LatencyClass) -> Duration {
         let usual = self.state.latencies.with(set, |pace, _| pace.usual(work));
         usual.map_or(HEDGE_DELAY_MAX, |usual| {
@@ -298,12 +298,12 @@ impl ErasureSets {
         });
     }
 
-    /// Drives by how they give their shards.
+    /// Reads the set's record of which drives return their shards late.
     pub(crate) fn lag<T>(&self, set: SetIndex, which: impl FnOnce(&Lag) -> T) -> T {
         which(&self.state.latencies.lag(set))
     }
 
-    /// After how long a shard that was asked for is late, by what drives take just now.
+    /// The time after which a requested shard is late, based on the drives' current latency.
     pub(crate) fn late_after(&self, asked: &DriveQuery) -> Duration {
         let (repute, now) = self.state.latencies.repute(asked.set, asked.work);
         self.state.latencies.lag(asked.set).limit(repute, now)
@@ -320,7 +320,7 @@ impl ErasureSets {
         self.state.latencies.lag(asked.set).hung(asked.open);
     }
 
-    /// Takes note of drives whose answers were of no use.
+    /// Counts a failure for each drive whose reply was unusable.
     pub(crate) fn note_useless(&self, set: SetIndex, drives: DriveSet) {
         self.state.latencies.with(set, |pace, now| {
             drives.iter().for_each(|drive| pace.failed(drive, now));
@@ -370,9 +370,9 @@ impl ErasureSets {
         self.state.latencies.budget.borrow_mut().spend(requests)
     }
 
-    /// `count` voting drives to ask first, and the first of them. It is those of this node, then
-    /// those of as few others as will do: each node that is asked costs two frames. Which others follows from
-    /// `start`, around the set. Drives that rest come after all that do not.
+    /// `count` voting drives to ask first, and the first of them. This node's drives come first,
+    /// then those of as few other nodes as possible, because each node that is asked costs two
+    /// frames. The other nodes are chosen in rotation from `start`. Backed-off drives come last.
     pub(crate) fn drives_to_ask(
         &self,
         set: SetIndex,
@@ -412,8 +412,8 @@ impl ErasureSets {
         (0..drives).take(count).map(|step| DriveIndex((start.0 + step) % drives)).collect()
     }
 
-    /// Of the drives that are `asked`, the one to ask for a payload that travels with its record,
-    /// and of which `start` has the first copy: one of this node, where it has a copy whatever the storage class.
+    /// Chooses among the `asked` drives the one to ask for a co-staged payload whose first copy is
+    /// on `start`. It prefers a drive of this node that has a copy under every storage class.
     pub(crate) fn drive_with_copy(
         &self,
         set: SetIndex,
@@ -448,7 +448,7 @@ impl ErasureSets {
         if is_enough { prompt } else { answered }
     }
 
-    /// Runs a machine to its outcome. What its last sending still yields comes along.
+    /// Runs a state machine to its outcome. Also returns its last query, which may still yield replies.
     pub async fn run<E: Exchange>(
         &self,
         set: SetIndex,
@@ -491,7 +491,7 @@ impl ErasureSets {
                     }
                 }
                 Step::Wait => {
-                    // What it could have done without, it needs after all.
+                    // The replies that were optional are needed after all.
                     if let WaitUntil::Late { limit, .. } | WaitUntil::Hung { limit, .. } = until {
                         until = WaitUntil::Answered(limit);
                     }
@@ -520,7 +520,7 @@ impl ErasureSets {
                 }
                 Step::Done(outcome) => return (outcome, asked),
             }
-            // Most come together, and need no look at the clock.
+            // Most replies arrive together, so taking them needs no read of the clock.
             if let Some((drive, reply)) = asked.try_next() {
                 step = machine.on_reply(drive, reply);
                 continue;
@@ -538,7 +538,7 @@ impl ErasureSets {
         }
     }
 
-    /// The next answer; `None` when no more is to be waited for.
+    /// The next reply; `None` when the wait is over.
     async fn next_until(
         &self,
         asked: &mut DriveQuery,
@@ -552,7 +552,7 @@ impl ErasureSets {
                 return self.next_required(asked, limit, STEP_DEADLINE).await;
             }
             WaitUntil::Hung { at, .. } => at,
-            // What has come is taken, and nothing waited for.
+            // Take the replies that have arrived, and wait for no others.
             WaitUntil::Late { .. } | WaitUntil::OthersAreAsked(..) if only_backed_off => {
                 self.runtime().now()
             }
@@ -584,12 +584,13 @@ impl ErasureSets {
 /// What ends the wait for the drives that have not answered.
 #[derive(Clone, Copy, Debug)]
 enum WaitUntil {
-    /// Nothing but this limit: the machine needs them.
+    /// Only this limit: the state machine needs their replies.
     Answered(Moment),
-    /// The machine could do without them, and does from `late` on. Should it need them after all, it
-    /// waits until `limit`.
+    /// Their replies are optional, and the state machine continues without them from `late` on. If
+    /// it needs them after all, it waits until `limit`.
     Late { late: Moment, limit: Moment },
-    /// From this moment on others are asked: so many, where they are still to be paid for.
+    /// From this moment on, other drives are asked. The number is the extra requests still to be
+    /// charged to the budget.
     OthersAreAsked(Moment, usize),
     /// As `Late`, and `drives` count as hung from `at` on.
     Hung { drives: DriveSet, at: Moment, limit: Moment },
@@ -612,10 +613,10 @@ impl WaitUntil {
 /// The kind of caller that waits for an outcome.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Waiter {
-    /// It gets on without drives that rest as soon as it can.
+    /// It continues without backed-off drives as soon as it can.
     Client,
-    /// It would rather hear of all drives.
+    /// It prefers to have the replies of all drives.
     Upkeep,
-    /// It fails without drives that may be back in a moment.
+    /// It would fail without drives that may be back shortly, so it waits for them.
     Insistent,
 }

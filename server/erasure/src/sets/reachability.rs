@@ -17,7 +17,7 @@ use super::query::STEP_DEADLINE;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Probe {
     Holds,
-    /// They also keep the payloads for a while, whatever becomes of their object.
+    /// Drives also keep the payloads for a while, even if their object is deleted or replaced.
     Keep,
 }
 
@@ -44,12 +44,12 @@ impl ErasureSets {
         self.are_within_reach(record.payloads()).await
     }
 
-    /// As [`Self::is_within_reach`], of these payloads.
+    /// As [`Self::is_within_reach`], for these payloads.
     pub async fn are_within_reach(&self, payloads: impl Iterator<Item = Layout>) -> bool {
         self.have(by_set(payloads), Probe::Holds, Redundancy::Readable).await
     }
 
-    /// Has drives keep payloads that somebody is about to read. Whether k shards of each are there.
+    /// Asks drives to keep payloads that are about to be read. Returns whether k shards of each are present.
     pub(crate) async fn keep(&self, payloads: impl Iterator<Item = Layout>) -> bool {
         self.have(by_set(payloads), Probe::Keep, Redundancy::Readable).await
     }

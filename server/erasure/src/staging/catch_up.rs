@@ -26,7 +26,7 @@ use super::long_writes::LongWrite;
 use crate::error::Error;
 use crate::payload::rebuild::rebuild_run;
 
-/// Between two looks at the drives that have dropped out.
+/// The interval between checks of the drives that have dropped out.
 const INTERVAL: Duration = Duration::from_millis(250);
 /// A writer that sends nothing for so long would not notice a restart, so it asks the drives.
 const PROBE_AFTER: Duration = Duration::from_secs(1);

@@ -26,7 +26,7 @@ use crate::span::Span;
 /// A further node may restart during an attempt.
 const ATTEMPTS: u32 = 4;
 const PAUSE: Duration = Duration::from_secs(1);
-/// The bits in which the new ids differ from the old ones. The high ones tell the upload of a part.
+/// The bits in which the new ids differ from the old ones. The high bits identify the upload of a part.
 const FRESH_BITS: u128 = (1 << 80) - 2;
 
 /// Writes the payload of `staged` again. Fails with `shortfall` if that does not help.
@@ -130,7 +130,7 @@ impl FromDrives {
 
 impl Source for FromDrives {
     async fn next(&mut self) -> std::result::Result<Option<Bytes>, SourceError> {
-        // What cannot be read is missing at the end, and nothing comes of the write.
+        // A read error makes the body incomplete, so the write fails.
         self.0.next().await.map_err(|error| {
             self.1 = Some(error);
             SourceError::Incomplete

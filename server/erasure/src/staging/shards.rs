@@ -29,7 +29,7 @@ use crate::payload::admission::Permit;
 use crate::payload::layout::checksum_shard;
 use crate::sets::query::DriveQuery;
 
-/// Windows of which the shards are being written while the next one is filled.
+/// The most windows whose shards are being written while the next one is filled.
 const WINDOWS_IN_FLIGHT: usize = 2;
 /// How long a step waits for drives without which the write fails.
 const STEP_DEADLINE: Duration = Duration::from_secs(10);
@@ -40,7 +40,7 @@ pub(crate) struct Window {
     pub run: u64,
     pub shards: Vec<SharedBuffer>,
     pub room: Permit,
-    /// Bytes of the body up to its end.
+    /// The bytes of the body up to the end of this window.
     pub body_end: u64,
 }
 
@@ -209,8 +209,8 @@ impl<'a> Shards<'a> {
         self.in_flight.push_back(InFlight { sent, body_end, room });
     }
 
-    /// Has the shards made durable. Gives out the room of the last windows, whose bytes are still to be hashed: the later
-    /// that is, the more bodies go along.
+    /// Makes the shards durable. Also returns the memory permits of the last windows, whose bytes
+    /// are not hashed yet: the later they are hashed, the more bodies share a batch.
     pub(crate) async fn seal(&mut self) -> Result<(Durable, Vec<Permit>)> {
         let mut room = Vec::new();
         while !self.in_flight.is_empty() {
@@ -347,7 +347,7 @@ impl<'a> Shards<'a> {
         }
     }
 
-    /// A drive that has not done what it was asked is left behind.
+    /// Handles a reply. A drive that has failed the step drops out of the write.
     fn take(&mut self, sent: &mut SentStep, drive: DriveIndex, reply: &Reply) {
         match reply {
             Reply::Done => return,

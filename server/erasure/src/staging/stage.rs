@@ -46,7 +46,7 @@ pub struct Staged {
     pub layout: Option<Layout>,
     pub sums: BodyDigests,
     pub checksums: Vec<crate::api::Checksum>,
-    /// The whole payload, where it travels with the record instead.
+    /// The whole payload, if it is sent with the record instead.
     pub copy: Option<SmallShard>,
 }
 
@@ -193,7 +193,7 @@ async fn write_windows(
     written
 }
 
-/// Takes an empty body.
+/// Consumes and verifies an empty body.
 pub(crate) async fn stage_nothing(
     stager: &Stager,
     operation: OperationId,
@@ -343,8 +343,8 @@ fn encode<B: AsRef<[u8]> + AsMut<[u8]>>(layout: &Layout, shards: &mut [B], place
     codec.encode(&data, &mut parity);
 }
 
-/// Has the body's bytes hashed that stand in the first of `shards`, stripe by stripe; from there on the
-/// body has `remaining` bytes. `runs` are the checksums of the shards' blocks, where they have some.
+/// Queues for hashing the body's bytes in the data shards of `shards`, stripe by stripe. The body has
+/// `remaining` bytes from their start on. `runs` are the checksums of the shards' blocks, if they have any.
 fn push_data(
     hash: &mut BodyHash,
     layout: &Layout,

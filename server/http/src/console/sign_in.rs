@@ -24,7 +24,7 @@ use crate::sts::browser::CALLBACK_PATH;
 const SHOWN_BYTES_MAX: usize = 16 << 10;
 /// The delay after a failed sign-in.
 const REFUSAL_TAKES: Duration = Duration::from_millis(500);
-/// Root signs in also while the drives that know the providers do not answer.
+/// Limits the lookup of identity providers, so that root can sign in while their drives do not answer.
 const PROVIDERS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The credentials presented at sign-in.
@@ -33,7 +33,7 @@ const PROVIDERS_TIMEOUT: Duration = Duration::from_secs(2);
 enum SignInCredentials {
     /// An access key, or a name that the directory knows.
     Secret { name: String, secret: String },
-    /// The sealed attempt, and the query that the provider has sent the browser back with.
+    /// The encrypted attempt, and the query of the provider's callback.
     Code { attempt: String, query: String },
 }
 
@@ -61,7 +61,7 @@ impl ConsoleRequest {
         Ok(self.keep(page, ""))
     }
 
-    /// The visitor whose cookie is signed and has not expired, and the user whose key has signed it.
+    /// The console user whose cookie is signed and has not expired, and the user whose key has signed it.
     async fn verified(&self, page: &PageToken) -> Result<Option<(ConsoleUser, String)>, S3Error> {
         let lines = self.head.headers.get_all(COOKIE).iter();
         let cookies: Vec<_> = lines.map(|line| String::from_utf8_lossy(line.as_bytes())).collect();
@@ -95,7 +95,7 @@ impl ConsoleRequest {
 
     /// Returns the signed-in user, or else the available sign-in methods.
     pub(super) async fn session_info(&self, page: &PageToken) -> Result<Reply, S3Error> {
-        // Where it cannot be looked up, root at least can sign in.
+        // If the lookup fails, the sign-in methods are returned, so that at least root can sign in.
         let Ok(Some(console_user)) = self.console_user(page).await else {
             let (providers, url) = (self.providers().await, self.console.site.public_url());
             return Ok(reply::json(&json!({ "providers": providers, "url": url })));
@@ -156,8 +156,8 @@ impl ConsoleRequest {
         Ok(self.keep(page, &session.signed(page, &secret)))
     }
 
-    /// The directory is never shown what was meant as a user's secret. A further access key does not hide a person of the
-    /// directory with the same name, because any user can choose the name of such a key.
+    /// A password that was meant as an IAM user's secret is never sent to the directory. A service account does not
+    /// hide an LDAP user with the same name, because any user can choose a service account's name.
     async fn by_secret(&self, name: &str, shown: Secret) -> Result<ConsoleUser, S3Error> {
         let wrong = || S3Error::new(Code::AccessDenied, "The name or the secret is wrong.");
         match self.server.authorizer().secret_of((name, None)).await? {
@@ -234,7 +234,7 @@ impl ConsoleRequest {
         Ok(reply::json(&json!({ "url": url, "attempt": attempt })))
     }
 
-    /// Has the browser keep this cookie, or none where it is empty.
+    /// A response that sets the session cookie, or clears it if `value` is empty.
     fn keep(&self, page: &PageToken, value: &str) -> Reply {
         let is_secure =
             self.server.endpoint().origin_asked(&self.head.headers).starts_with("https:");

@@ -27,7 +27,7 @@ use crate::server::Server;
 /// Sessions in one record. One more ends all sessions that began no later than the oldest of these.
 pub const SESSIONS_MAX: usize = 64;
 const DRIVES_TIMEOUT: Duration = Duration::from_secs(2);
-/// After the drives did not answer.
+/// The delay before the record is tried again after the drives did not answer.
 pub const RETRY_AFTER: Duration = Duration::from_secs(10);
 
 /// The sessions of one user that were signed out and have not expired.

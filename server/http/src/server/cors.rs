@@ -25,10 +25,10 @@ const MAX_AGE: &str = "600";
 /// A cross-origin request.
 pub(super) struct CorsRequest {
     origin: String,
-    /// The one that it asks for; a preflight may name none.
+    /// The requested method; a preflight may name none.
     method: Option<String>,
     is_preflight: bool,
-    /// The headers that it asks for.
+    /// The requested headers.
     headers: Option<String>,
     bucket: Option<String>,
 }
@@ -44,7 +44,7 @@ impl CorsRequest {
         let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
         let origin = text(ORIGIN).filter(|origin| !origin.is_empty())?.to_owned();
         let is_preflight = *method == Method::OPTIONS;
-        // As S3 has it, what a request says that it asks for counts where it is no preflight, too.
+        // As in S3, the `Access-Control-Request-*` headers also count outside a preflight.
         let names = headers.get(ACCESS_CONTROL_REQUEST_HEADERS);
         let names = names.map(|names| String::from_utf8_lossy(names.as_bytes()).into_owned());
         let own = (!is_preflight).then_some(method.as_str());
@@ -105,7 +105,7 @@ impl Server {
         Ok(response::empty(StatusCode::OK))
     }
 
-    /// Lets a page read the answer, where the rules of the bucket or the server let it.
+    /// Adds CORS headers to a response, if the rules of the bucket or the server allow the request.
     pub(super) async fn add_cors_headers(&self, answer: &mut S3Response, page: &CorsRequest) {
         let Some(wish) = page.wish() else { return };
         match self.rules(page).await {
@@ -125,7 +125,7 @@ impl Server {
         }
     }
 
-    /// Those of the bucket, where it is there and has some.
+    /// The bucket's CORS rules, if it exists and has any.
     async fn rules(&self, page: &CorsRequest) -> Result<Option<Rules>, S3Error> {
         let Some(bucket) = &page.bucket else { return Ok(None) };
         let which = Configuration::Cors;
@@ -138,7 +138,7 @@ impl Server {
     }
 }
 
-/// Lets a page read the answer, with all of its headers.
+/// Adds the CORS headers that let a page read the response and all of its headers.
 fn open_with_all_headers(answer: &mut S3Response, page: &CorsRequest) {
     if page.is_preflight && answer.status() == StatusCode::OK {
         response::set(

@@ -104,7 +104,7 @@ impl Server {
         let (bucket, drops_slash) =
             (hosted.clone(), self.inner.auth.drops_leading_slash(&parts.headers));
         let outcome = {
-            // Pinned where it is made: it is large, and would be copied.
+            // Pinned in place, because the future is large and would otherwise be copied.
             let work = pin!(async {
                 addressed?;
                 self.route((&method, &uri, parts.headers), bucket, (id, arrival), &mut body, watch)
@@ -153,8 +153,8 @@ impl Server {
         if method == Method::HEAD {
             *answer.body_mut() = S3ResponseBody::empty();
         }
-        // A client that waits for a 100 and gets a final answer instead may not know whether to
-        // send its body: with an empty one, some take the next answer for this one.
+        // A client that waits for a 100 and gets a final response instead may not know whether to send its body. If
+        // the body is empty, some clients mistake the next response for this one.
         let ended = body.ended;
         if !ended || (expects_continue && body.began_ended) {
             answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
@@ -230,7 +230,7 @@ impl Server {
         answer
     }
 
-    /// From the raw head to the operation.
+    /// Checks the raw request head and routes the request to its operation.
     async fn route(
         &self,
         (method, uri, headers): (&Method, &Uri, HeaderMap),
@@ -375,7 +375,7 @@ fn normalize_host(version: Version, uri: &Uri, headers: &mut HeaderMap) -> Resul
     match headers.get_all(HOST).iter().count() {
         0 if version == Version::HTTP_11 => return wrong("The request lacks the header Host."),
         0 | 1 => {}
-        // A server in front may have taken the other one.
+        // A proxy in front may have used a different one of the Host headers.
         _ => return wrong("The request has more than one host header."),
     }
     if let Some(authority) = uri.authority() {

@@ -59,7 +59,7 @@ pub struct ServerSettings {
     pub users: Vec<User>,
     /// `None`: clients may sign for any region.
     pub region: Option<String>,
-    /// Requests may be signed by version 2 too.
+    /// Whether Signature Version 2 is accepted too.
     pub takes_version_2: bool,
     /// Uploads get a random ETag, unless their MD5 has to be verified.
     pub skips_md5: bool,
@@ -82,7 +82,7 @@ pub struct ServerSettings {
     pub origins: Origins,
 }
 
-/// What a node does for the S3 endpoints of its cores.
+/// The services that a node provides to the S3 endpoints of its cores.
 pub struct NodeServices {
     pub part: CoreShare,
     pub health: Box<dyn Fn(Health) -> LocalBoxFuture<'static, HealthResponse>>,

@@ -60,7 +60,7 @@ impl TokenService {
             nonce: None,
         };
         let (federated_user, ends_ms) = self.verifier.authenticate(provider, shown, now_ms).await?;
-        // No longer than the provider vouches for it.
+        // The credentials do not outlast the provider's token.
         let seconds = ends_ms.saturating_sub(now_ms) / 1000;
         let seconds = seconds.min(wanted.seconds.unwrap_or(SECONDS_MAX));
         let made = self.make_for(&federated_user, seconds, &wanted, arrival).await?;
@@ -174,8 +174,8 @@ fn too_long(made: &TemporaryCredentials) -> S3Error {
     ))
 }
 
-/// The provider whose role is asked for. Some clients cannot do without a role: where none has this one, it is the
-/// provider whose tokens name policies themselves.
+/// The provider that has the requested role. Some clients must send a role, so if no provider has it, this is the
+/// provider whose tokens name policies in a claim.
 fn asked<'a>(providers: &'a Providers, role: Option<&str>) -> Result<&'a Provider, S3Error> {
     let all = || providers.openid.iter();
     let by_role = role.and_then(|role| all().find(|one| one.role_arn() == Some(role)));

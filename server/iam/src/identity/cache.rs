@@ -31,9 +31,10 @@ use crate::providers::Providers;
 pub(super) const REVISION: &str = "identity/revision";
 /// How long a core trusts a revision that it has read.
 const LEASE: Duration = Duration::from_millis(400);
-/// Longer than a lease by what two clocks may run apart.
+/// A lease plus a margin for the drift between two clocks.
 const PUBLISHED_AFTER: Duration = Duration::from_millis(450);
-/// A change whose maker failed before it wrote the revision binds after this and a lease.
+/// The maximum age of the cache. If a writer fails before it updates the revision, its change
+/// takes effect after this time plus a lease.
 const REMEMBERED_FOR: Duration = Duration::from_secs(59);
 /// The limit of each map where shared memory would allow more.
 const BYTES_MAX: u64 = 64 << 20;
@@ -43,13 +44,13 @@ const ENTRY_BYTES: u64 = 96;
 type ByName<T> = RefCell<Lru<String, Option<T>, BYTES_MAX>>;
 
 pub(super) struct IamCache {
-    /// Counts how often everything was forgotten: what was begun to be looked up before is not kept.
+    /// Counts how often the cache was cleared. A lookup that began before a clearing is not cached.
     generation: Cell<u64>,
     revision: RefCell<Bytes>,
     revision_writer: Revision,
-    /// When the revision was last begun to be read.
+    /// When the latest read of the revision began.
     read_at: Cell<Option<Moment>>,
-    /// Nothing that is remembered was begun to be looked up before.
+    /// No cached entry comes from a lookup that began before this time.
     since: Cell<Option<Moment>>,
     renewal: Rc<Renewal>,
     /// One lease covers all users, so one timer does.
@@ -187,7 +188,7 @@ impl IamCache {
     /// The revision was read, beginning at `began`.
     fn learn(&self, revision: Bytes, began: Moment) {
         let mut held = self.revision.borrow_mut();
-        // Of two that were read at the same time the one that was begun later counts.
+        // Of two concurrent reads, the one that began later wins.
         if self.read_at.get().is_some_and(|at| at > began) {
             return;
         }

@@ -18,7 +18,7 @@ use super::records::{AccessKey, IamRecord, User};
 use super::tiers::OWN_KEY;
 use super::{Error, Identities, IdentityUpdateError, Result, stored_settings};
 
-/// Between two attempts at a start, while drives are missing or another node is at it.
+/// The delay between two attempts at startup, while drives are offline or another node is rotating the keyring.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
 /// How long an old key stays in the keyring, where nodes of earlier releases look for it.
 const SLOWEST_WRITE: Duration = Duration::from_secs(600);
@@ -89,7 +89,7 @@ impl Identities {
             if values.get(KEYS).await?.is_none() {
                 return Ok(None);
             }
-            // The declaration is for one start, so the new key cannot wait for its first use.
+            // A master key is declared lost for one start only, so the new key cannot wait for its first use.
             if self.wrapping.has_lost_master_key() {
                 self.keys().await?;
             }
@@ -175,7 +175,7 @@ impl Identities {
         })
     }
 
-    /// Seals what an older key has sealed, and says how many secrets that were.
+    /// Re-encrypts the secrets that an older key has encrypted, and returns their number.
     async fn reencrypt<T: IamRecord>(&self) -> Result<usize> {
         let keys = self.existing_keys().await?;
         let mut count = 0;

@@ -75,7 +75,7 @@ impl Identities {
             let Some(Ok(known)) = people.get(user) else { continue };
             // The login name may belong to another user by now.
             let mut now = known.clone().filter(|now| now.name == was.name);
-            // Tokens find their visitor by the address that the directory had at the sign-in.
+            // Tokens find their user's record by the address that the directory had at the sign-in.
             if key.is_none()
                 && let Some(FederatedUser { source: Source::Ldap { directory, .. }, .. }) = &mut now
             {

@@ -1,7 +1,7 @@
 //! Stored sign-ins of federated users, which session tokens refer to by a sign-in ID (`visit`).
 //!
-//! Every user of a directory is stored, and its tokens go by what the directory has said last ([`super::ldap_sync`]). A user
-//! of an OpenID provider is stored only if its claims do not fit into a token; that record never changes its user.
+//! Every LDAP user is stored, and its tokens follow the directory's latest response ([`super::ldap_sync`]). An OpenID
+//! user is stored only if its claims do not fit into a token; the user in that record never changes.
 //!
 //! Invariant: a token whose sign-in is not on its issuer's drives is invalid there, so losing a
 //! record never grants access.
@@ -25,7 +25,7 @@ use crate::providers::{FederatedUser, Source};
 /// The maximum lifetime of a token whose sign-in could not be stored, and which therefore does not
 /// follow the directory. It equals the shortest lifetime that a client may request.
 pub(super) const UNRECORDED_LIFETIME_SECONDS: u64 = 900;
-/// A visitor is kept for so much longer than its last token. Sign-ins that follow each other write nothing then.
+/// How long a record is kept after its last token expires, so that repeated sign-ins need no write.
 const SPARE_MS: u64 = 6 * 3_600_000;
 const VISIT_CHARACTERS: usize = 20;
 
@@ -33,7 +33,8 @@ const VISIT_CHARACTERS: usize = 20;
 struct StoredSignIn {
     #[serde(rename = "guest")]
     federated_user: FederatedUser,
-    /// Of a directory's user: random, so that one who leaves and comes back gets another. Else the record's name.
+    /// The sign-in ID. For an LDAP user it is random, so that a user who leaves and returns gets a
+    /// new one. Otherwise it is the record's name.
     visit: String,
     until_ms: u64,
 }

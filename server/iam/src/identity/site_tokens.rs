@@ -153,7 +153,7 @@ impl Identities {
         runtime.wall().0 << 20 | runtime.random_u64() >> 44
     }
 
-    /// Reads a user, and gives it a birth if it has none. A locked secret is left empty.
+    /// Reads a user, and assigns its [`User::birth`] if it has none. A locked secret is left empty.
     pub async fn user_with_birth(&self, name: &str) -> Result<Option<User>> {
         let mut user = self.read_even_if_locked::<User>(name).await?;
         if user.as_ref().is_some_and(|user| user.birth.is_none()) {
@@ -178,7 +178,7 @@ impl Identities {
         if let Some(credentials) = self.configured_credentials(&claims.parent) {
             return Ok(Some(credentials));
         }
-        // Giving a user its birth is not published.
+        // The assignment of a user's `birth` is not published, so the cached record may lack it.
         let birth = |user: &Option<User>| user.as_ref()?.birth;
         let user = self.cached_if(&claims.parent, |user| birth(user).is_some()).await?;
         Ok(birth(&user).map(|birth| format!("user {birth}")))
@@ -235,7 +235,7 @@ impl Identities {
         let key = key
             .filter(|key| token.claims.visit.as_ref().is_none_or(|id| !key.revoked.contains(id)));
         let secret = key.and_then(|key| token.secret(&key.secret, &identity));
-        // Marks differ between sites. The grant has shown that the credentials are the same.
+        // The fingerprint in `mark` differs between sites. The grant has shown that the credentials are the same.
         let mut claims = token.claims;
         claims.mark = self.mark_of(&claims.parent, &*self.keys().await?);
         Ok(secret.map(|secret| VerifiedToken { claims, secret, is_from_peer: true }))

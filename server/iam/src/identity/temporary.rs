@@ -1,7 +1,10 @@
-//! Credentials that end by themselves. No core has to know them: the session token says whose they are and until
-//! when, and is signed with the deployment's own key; the secret follows from that key and the access key. They end
-//! with their user, or when its tokens are revoked; those of a federated user end with its provider or when it leaves its directory
-//! ([`super::sign_ins`]), those of root and of a file's users with their credentials, and all when the key is renewed.
+//! Temporary credentials. No core has to store them: the session token states their owner and expiry, and is signed
+//! with the deployment's own key. The secret is derived from that key and the access key.
+//!
+//! They become invalid when their user is removed or its tokens are revoked. Those of a federated user become invalid
+//! when its provider is removed or it leaves its directory ([`super::sign_ins`]), those of root and of file users when
+//! their credentials change, and all when the key is rotated.
+//!
 //! A site of a site group issues [`super::site_tokens`] with the same claims.
 
 use std::rc::Rc;
@@ -29,7 +32,7 @@ use crate::providers::{FederatedUser, Source};
 
 /// The longest token that clients are given. It comes back in a header, and all headers of a request have 8 KiB.
 pub const SESSION_TOKEN_BYTES_MAX: usize = 6 << 10;
-/// Longer ones are not looked at, in bytes.
+/// A token with more bytes than this is rejected without being parsed.
 const TOKEN_BYTES_MAX: usize = 64 << 10;
 
 #[derive(Clone, Debug)]
@@ -60,7 +63,7 @@ pub(super) struct Claims {
     /// Refers to a stored sign-in ([`super::sign_ins`]); `federated_user` is then [`abridged`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) visit: Option<String>,
-    /// Of the parent's credentials, where these have one.
+    /// A fingerprint of the parent's credentials, if the parent is root or a file user.
     #[serde(default, rename = "root", skip_serializing_if = "Option::is_none")]
     pub(super) mark: Option<String>,
 }

@@ -28,7 +28,7 @@ fn with(world: &TestStore, wrapping: WrappingKeys) -> Core {
     Identities::new(world.store.clone(), "root", Rc::default(), wrapping, Arc::default())
 }
 
-/// Runs `work` with what two cores know.
+/// Runs `work` with the IAM handles of two cores.
 fn run<F: Future<Output = ()> + 'static>(seed: u64, work: impl FnOnce(Core, Core) -> F) {
     let world = TestStore::new(seed, NOW_MS);
     let work = work(core(&world), core(&world));
@@ -44,7 +44,7 @@ fn user(secret: &str) -> User {
     User { secret: Secret::new(secret), enabled: true, ..User::default() }
 }
 
-/// Of whom an access key stands for: the name, and how many policies it has, where it is not root's.
+/// The name of an access key's owner and, unless that is root, the number of its policies.
 async fn found(core: &Core, access_key: &str) -> Option<(String, Option<usize>)> {
     let subject = core.subject(access_key).await.expect("the drives answer")?;
     let policies = match &subject.rights {
@@ -85,7 +85,7 @@ fn a_published_change_takes_effect_on_every_core() {
     });
 }
 
-/// Its maker may fail between the change and the word of it.
+/// A writer may fail between storing a change and publishing it.
 #[test]
 fn an_unpublished_user_change_takes_effect_within_a_minute() {
     run(2, async |here, there| {
@@ -151,7 +151,7 @@ fn repeated_lookups_do_not_read_the_drives() {
     });
 }
 
-/// What somebody says of itself may be as long as a body.
+/// A name that a client supplies may be as long as a request body.
 #[test]
 fn an_overlong_name_is_never_found_and_cannot_be_stored() {
     run(10, async |here, _| {
@@ -214,7 +214,7 @@ fn secrets_are_encrypted_and_bound_to_their_record() {
         set(&here, "bob", Some(user("bobs-secret"))).await;
         let alice = here.store.values().get("user/alice").await.expect("read").expect("there");
         assert!(!String::from_utf8_lossy(&alice).contains("alice-secret"));
-        // Whoever can write to drives cannot put one user's secret in the place of another's.
+        // An attacker who can write to the drives cannot replace one user's secret with another's.
         let before = here.store.values().get_for_update("user/bob").await.expect("read");
         here.store.values().update(before, Some(alice)).await.expect("written");
         assert!(matches!(here.read::<User>("bob").await, Err(Error::Unclear { .. })));
@@ -358,10 +358,10 @@ fn temporary_credentials_end_when_revoked_or_when_their_user_is_removed() {
     });
 }
 
-/// Whether alice is let in, as was acknowledged last, and since when; nothing while it is being changed.
+/// Whether alice is enabled by the last acknowledged change, and since when; `None` during a change.
 type Acknowledged = Rc<Cell<Option<(bool, Moment)>>>;
 
-/// Asks again and again on one core. What began after an acknowledgement goes by it.
+/// Repeats a lookup on one core. A lookup that began after an acknowledgement must reflect that change.
 async fn look_forever(core: Core, acknowledged: Acknowledged) {
     let runtime = core.store.runtime().clone();
     loop {
@@ -383,7 +383,7 @@ async fn look_forever(core: Core, acknowledged: Acknowledged) {
     }
 }
 
-/// Drives that answer late or not at all, and cores that look at any time.
+/// Drives answer late or not at all, while the cores look the user up at arbitrary times.
 #[test]
 fn enabling_or_disabling_a_user_is_in_force_on_every_core_once_acknowledged() {
     let mut acknowledged_in_all = 0;
@@ -431,7 +431,7 @@ fn enabling_or_disabling_a_user_is_in_force_on_every_core_once_acknowledged() {
     assert!(acknowledged_in_all > 200, "most changes succeed: {acknowledged_in_all}");
 }
 
-/// A core that nobody but holders of tokens asks learns of changes all the same.
+/// A core that serves only temporary credentials still learns of changes.
 #[test]
 fn temporary_credentials_follow_the_current_policies() {
     run(9, async |here, there| {
@@ -466,7 +466,7 @@ fn temporary_credentials_follow_the_current_policies() {
     });
 }
 
-/// As whoever removes something looks for those that refer to it.
+/// The removal of a record uses this listing to find the records that refer to it.
 #[test]
 fn a_filtered_listing_finds_the_records_that_refer_to_a_name() {
     run(11, async |here, _| {
@@ -491,7 +491,7 @@ fn a_filtered_listing_finds_the_records_that_refer_to_a_name() {
     });
 }
 
-/// Under a master key, which stays.
+/// A core with these root credentials, under a master key that does not change.
 fn with_root(world: &TestStore, name: &str, derived: u8) -> Core {
     let wrapping = WrappingKeys::new(KEY, vec![[derived; 32]]).named("master");
     Identities { root: name.into(), ..with(world, wrapping) }

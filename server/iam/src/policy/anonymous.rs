@@ -27,7 +27,7 @@ pub struct AnonymousAccess {
 pub struct Grant {
     /// Without the prefix of an ARN. It is `*` for a `NotResource`.
     pub resource: String,
-    /// Without those that are certain to be denied. Never empty.
+    /// The actions, except those that are certain to be denied. Never empty.
     pub actions: BTreeSet<Action>,
     /// Whether it depends on the request, or leaves out a `NotResource`.
     pub is_conditional: bool,
@@ -56,7 +56,7 @@ fn reads_and_writes(action: Action) -> (bool, bool) {
         | A::ListBucketMultipartUploads
         | A::ListMultipartUploadParts => (false, false),
         _ if name.starts_with("s3:Get") || name.starts_with("s3:List") => (true, false),
-        // Whoever changes a bucket's settings can open it, or have it replicated.
+        // A caller who can change a bucket's settings can make it public, or have it replicated.
         _ => (action.scope() == Scope::Bucket, true),
     }
 }

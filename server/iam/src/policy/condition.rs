@@ -36,7 +36,7 @@ enum Set {
     Unstated,
 }
 
-/// What a value of the request is compared with. One of the values must fit.
+/// The values that a request's value is compared with. One of them must match.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Test {
     Text(Vec<Pattern>),
@@ -80,7 +80,7 @@ struct Network {
     bits: u8,
 }
 
-/// What an operator is called, without its prefix and suffix.
+/// An operator's base name, without its prefix and suffix.
 #[derive(Clone, Copy)]
 enum Family {
     Text { wildcards: bool, folded: bool },
@@ -327,7 +327,7 @@ impl Condition {
 }
 
 impl Family {
-    /// Whether values of the key can be compared so.
+    /// Whether this operator can compare values of the key.
     fn suits(self, key: &Key) -> bool {
         let kind = key.kind();
         match self {
@@ -345,7 +345,7 @@ impl Family {
     }
 }
 
-/// One value of the request's.
+/// One value of a condition key in the request.
 enum Value<'a> {
     Text(&'a str),
     Number(i64),

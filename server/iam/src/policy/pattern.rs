@@ -123,7 +123,7 @@ impl Pattern {
         (field == 5).then_some(fields)
     }
 
-    /// Whether `text` is what this describes. A variable without a value matches nothing.
+    /// Whether the pattern matches `text`. A variable without a value matches nothing.
     pub(super) fn matches(&self, text: &str, facts: &ConditionValues) -> bool {
         self.find_parts(text, facts).is_some()
     }
@@ -274,13 +274,13 @@ impl Pattern {
 }
 
 impl Piece {
-    /// What a variable stands for.
+    /// The value of a variable, or else its default.
     fn value(&self, facts: &ConditionValues) -> Option<String> {
         let Self::Variable(variable) = self else { return None };
         facts.text_of(&variable.key).or_else(|| variable.default.clone())
     }
 
-    /// What stands between `${` and `}`.
+    /// Parses the text between `${` and `}`.
     fn variable(inside: &str) -> Result<Self, String> {
         if let "*" | "?" | "$" = inside {
             return Ok(Self::Character(inside.chars().next().expect("one")));
@@ -321,7 +321,7 @@ fn strip_suffix<'a>(text: &'a str, part: &[Piece], facts: &ConditionValues) -> O
     })
 }
 
-/// What follows the leftmost match of `part` in `text`.
+/// The rest of `text` after the leftmost match of `part`.
 fn after_first_match<'a>(
     text: &'a str,
     part: &[Piece],
@@ -416,7 +416,7 @@ mod tests {
         }
     }
 
-    /// What takes exponential time elsewhere.
+    /// These patterns take exponential time in a backtracking matcher.
     #[test]
     fn no_pattern_takes_long() {
         let text = "a".repeat(5_000);
@@ -432,7 +432,7 @@ mod tests {
         assert!(!pattern(&variables).matches_folded(&text, &facts));
     }
 
-    /// A known class: a user named `*` was given every other user's folder.
+    /// A known class of vulnerability: a user named `*` was given every other user's folder.
     #[test]
     fn the_value_of_a_variable_is_matched_literally() {
         let mut facts = ConditionValues::default();

@@ -12,7 +12,7 @@ use crate::records::{Entry, Kind};
 use crate::walk::{Collector, OnDamage, Walk};
 use crate::warehouse::Warehouse;
 
-/// What a set of name digests takes for each.
+/// The memory of one entry in a set of name digests.
 const NAME_BYTES: u64 = 16;
 
 /// Files by the last segment of their paths. However an engine spells the rest of a path, the file is

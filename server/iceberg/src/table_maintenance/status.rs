@@ -12,11 +12,11 @@ use crate::warehouse::Warehouse;
 const MINUTE_MS: u64 = 60 * 1000;
 const CHECK_INTERVAL_MS: u64 = 60 * MINUTE_MS;
 const RETRY_INTERVAL_MS: u64 = 10 * MINUTE_MS;
-/// For a table in which no snapshot expires.
+/// The interval between sweeps of a table in which no snapshot expires.
 const SWEEP_INTERVAL_MS: u64 = 24 * CHECK_INTERVAL_MS;
 /// About two days of one commit a minute.
 const LARGE_BYTES: u64 = 2 << 20;
-/// Half of the limit.
+/// Half of the size limit of a metadata file.
 const VERY_LARGE_BYTES: u64 = 16 << 20;
 
 #[derive(Serialize)]
@@ -26,7 +26,7 @@ pub(crate) struct TableStatus {
     metadata_bytes: Option<u64>,
     last_run: Option<Run>,
     pub(crate) total: Freed,
-    /// What waits for the end of its grace period.
+    /// The files that wait for the end of their grace period.
     pub(crate) pending: Freed,
     next_deletion_ms: Option<u64>,
     pub(crate) warning: Option<String>,

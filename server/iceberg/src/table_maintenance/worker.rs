@@ -102,7 +102,7 @@ impl Worker for TableWorker {
         Schedule::every(INTERVAL)
     }
 
-    /// A copy's maintenance settings may be the reason for the restore.
+    /// It does not run in a restored copy, whose maintenance settings may be the reason for the restore.
     async fn should_run(&mut self, context: &Context) -> bool {
         !self.catalog.store.sets().is_copy() && context.is_owner().await
     }
@@ -138,7 +138,7 @@ impl Worker for TableWorker {
             let run = async {
                 self.catalog.open(warehouse, "", None).await?.maintain_table(name, *request).await
             };
-            // A problem of the table itself is its warning.
+            // A permanent error is reported as the table's own warning, and not as the worker's failure.
             let outcome = run.await.or_else(|it| if it.is_permanent() { Ok(()) } else { Err(it) });
             report(reporter, &format!("table {name} in {warehouse}"), outcome);
             reporter.add_processed(1);

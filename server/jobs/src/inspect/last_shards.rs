@@ -42,7 +42,7 @@ impl Inspector {
     }
 
     async fn needing_among(&self, at: Position, keys: Vec<Key>) -> Result<Vec<Key>> {
-        // The second look tells a shard that is missing from one that an overwrite has just freed.
+        // The second check distinguishes a missing shard from one that an overwrite has just freed.
         let check = async |key: Key| {
             Ok((self.needs(at, &key).await? && self.needs(at, &key).await?).then_some(key))
         };

@@ -264,7 +264,7 @@ impl Inspector {
     }
 }
 
-/// What follows for a version whose record could not be read.
+/// The finding for a version whose record could not be read.
 fn finding_of(error: Error) -> Option<Finding> {
     let redundancy = match error {
         Error::NoSuchBucket | Error::NoSuchKey | Error::NoSuchVersion | Error::IsMarker { .. } => {

@@ -21,11 +21,11 @@ use futures_util::stream::{self, StreamExt, TryStreamExt};
 use super::scan::scanned;
 use super::{IN_FLIGHT, Purge, SPACES, done, start_of};
 
-/// Marks that one round asks of a drive.
+/// The most closed marks that one round requests from a drive.
 const MARKS_MAX: u32 = 1024;
 
 impl Purge {
-    /// Notes buckets that are closed on a drive and deleted, and ends what is left in them.
+    /// Notes the deleted buckets that a drive has marked as closed, and deletes their remaining keys.
     pub(super) async fn note_buckets(&mut self, generation: u32) -> Result<()> {
         let (purger, set, after) = (&self.purger, self.set, self.buckets_after);
         let closed = |reply| match reply {
@@ -47,7 +47,7 @@ impl Purge {
         if gone.is_empty() {
             return Ok(());
         }
-        // In this order: a bucket is closed after it was made.
+        // Read the buckets after the marks, because a bucket is created before it is closed.
         let existing = match purger.store.registers().scan_buckets(Consistency::Linearizable).await
         {
             // The keys of this set can be purged without the others.
@@ -60,7 +60,7 @@ impl Purge {
         for bucket in existing.buckets {
             gone.remove(&bucket.incarnation);
         }
-        // No drive was in a later generation while they were still there.
+        // Confirm that no drive was in a later generation while these buckets still existed.
         purger
             .store
             .sets()
@@ -83,7 +83,7 @@ impl Purge {
         Ok(())
     }
 
-    /// Returns whether the bucket was empty, as one is that was deleted.
+    /// Deletes the bucket's remaining keys. Returns whether it had no versions, as a deleted bucket should.
     async fn end_what_is_left(&self, bucket: Incarnation) -> Result<bool> {
         let (purger, set) = (&self.purger, self.set);
         if purger.store.lister().has_versions(set, bucket).await? {
@@ -122,7 +122,7 @@ impl Purge {
         Ok(true)
     }
 
-    /// Takes away the marks that were noted long enough ago. Those of buckets that still have keys are noted again.
+    /// Removes the marks that were noted long enough ago. Those of buckets that still have keys are noted again.
     pub(super) async fn forget_buckets(&mut self, generation: u32) -> Result<()> {
         while let Some(&(incarnation, seen)) = self.buckets.first()
             && has_expired(seen, generation)

@@ -29,7 +29,7 @@ use super::{IN_FLIGHT, Purger, start_of};
 const LOST_OBJECT_TOMBSTONE_MS: u64 = 24 * 60 * 60 * 1000;
 
 impl Purger {
-    /// Those of `keys`, which ascend in one keyspace, that may go.
+    /// The `keys` that may be purged. They must be in ascending order and of one keyspace.
     pub(super) async fn without_exempt(
         &self,
         set: SetIndex,
@@ -49,7 +49,7 @@ impl Purger {
         keys.into_iter().zip(may_go).filter_map(|(spent, may_go)| may_go.then_some(spent)).collect()
     }
 
-    /// Of keys of one bucket; of parts, those of one object.
+    /// Whether each key may be purged. The keys belong to one bucket or, if they are parts, to one object.
     async fn purgeable_among(&self, set: SetIndex, group: &[PurgeableKey]) -> Result<Vec<bool>> {
         let (first, last) = (&group[0].key, &group[group.len() - 1].key);
         Ok(match (first.space(), object_key(first)) {
@@ -119,7 +119,7 @@ impl Purger {
         Ok(objects)
     }
 
-    /// The uploads whose parts are listed by a manifest of the object's versions; `None` where that may be any.
+    /// The uploads whose parts are listed by a manifest of the object's versions; `None` if they are not all known.
     async fn uploads_listed(&self, set: SetIndex, object: &Key) -> Result<Option<BTreeSet<Key>>> {
         let head = self.store.registers().decide_head(set, object).await?;
         let mut archives = Range::all(set, archives_of(object)).with_markers().with_forwarded();
@@ -146,7 +146,7 @@ impl Purger {
         }
     }
 
-    /// The upload of which a record with a manifest was made: its first part was staged under a key of that one.
+    /// The upload that created a record with a manifest: its first part was staged under a key of that upload.
     async fn upload_listed(
         &self,
         set: SetIndex,

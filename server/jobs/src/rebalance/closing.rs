@@ -181,7 +181,8 @@ impl Rebalancer {
         if key.name() == CATCHING_UP.as_bytes()
             && let Some(other) = before.live()
         {
-            // One scan has to stand for both: it starts again, or waits for the rules that one awaits.
+            // Both sets have a scan task, and one must cover both: it restarts, or waits for the
+            // rules that one awaits.
             let awaits_rules = |value: &Bytes| serde_json::from_slice::<u64>(value).is_ok();
             let awaiting = [other.metadata(), record.metadata()].into_iter().find(awaits_rules);
             let fresh = self

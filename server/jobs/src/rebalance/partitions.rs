@@ -36,11 +36,11 @@ const SCAN_KEYS: u32 = 512;
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct LogMoveProgress {
     pub keys: u64,
-    /// Those of the partitions that move.
+    /// The scanned keys that belong to the moving partitions.
     pub moving: u64,
-    /// Those that could not be taken over yet.
+    /// The keys that could not be taken over yet.
     pub failed: u64,
-    /// Those of the partitions whose move this scan has ended.
+    /// The keys of the partitions whose move this scan has ended.
     pub ended: u64,
     /// Drives of the source that did not answer throughout.
     pub unheard: DriveSet,
@@ -64,12 +64,12 @@ pub enum MoveStart {
     AwaitsRoom(SetIndex),
 }
 
-/// Some of the keys that drives of a set know.
+/// A page of the keys on a set's drives.
 struct ScanPage {
     keys: BTreeSet<Key>,
     /// Where the next page begins; `None` at the end.
     next: Option<Key>,
-    /// Voting drives that did not answer: they may know more.
+    /// Voting drives that did not answer. They may have further keys.
     unheard: DriveSet,
 }
 
@@ -342,8 +342,8 @@ impl Rebalancer {
         Ok(false)
     }
 
-    /// Has the log of a key end at the source of its move, whatever its destination knows by now. What too few
-    /// drives accepted there before the move could else be decided after it, and nobody would take it over.
+    /// Ends a key's log on the source of its move, regardless of its state on the destination. Otherwise a record
+    /// that too few drives accepted there before the move could be decided after it, and would never be taken over.
     async fn end_at_source(&self, one: &Move, key: &Key) -> Result<()> {
         if self.store.registers().forward_log(one, key).await? {
             return Ok(());
@@ -358,8 +358,8 @@ impl Rebalancer {
         self.store.registers().hand_over(one.from, key).await
     }
 
-    /// The keys after `after` that any of the voting drives knows that answer, at least R of them, up to where
-    /// the shortest page ends.
+    /// The keys after `after` on any voting drive that answers, up to the end of the shortest page.
+    /// At least R drives must answer.
     async fn scan_page(&self, set: SetIndex, after: Option<Key>) -> Result<ScanPage> {
         let asked = self.store.sets().voting_drives(set);
         let requests = asked

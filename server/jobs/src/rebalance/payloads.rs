@@ -32,7 +32,7 @@ pub(super) const JOB: &str = "rebalance";
 const MOVES_PER_CORE: u64 = 2;
 /// How often a pass checks whether it was paused.
 const PAUSE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Seals of one object that are in memory together.
+/// The most forwarding records of one object that are in memory together.
 const FORWARDED_MAX: usize = 8192;
 /// Keyspaces whose logs move, in the order in which their payload does.
 const SPACES: [Keyspace; 4] =
@@ -41,16 +41,16 @@ const SPACES: [Keyspace; 4] =
 /// The result of a scan over a set's forwarding records.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct PayloadMoveProgress {
-    /// Seals that were worked on.
+    /// The forwarding records that were processed.
     pub seals: u64,
-    /// Those whose payload was brought home, or needed by nobody.
+    /// Those whose payload was copied to the key's set, or is no longer needed.
     pub ended: u64,
     /// The bytes that were released.
     pub bytes: u64,
     /// Those that stay because of an error, and the size of their records' data.
     pub failed: u64,
     pub failed_bytes: u64,
-    /// Keys that could not be read, and may be seals.
+    /// Keys that could not be read, and may be forwarding records.
     pub unread: u64,
     /// Versions that have moved as lost.
     pub lost: u64,
@@ -134,14 +134,14 @@ impl Rebalancer {
                 self.follow_all(&pass, keys, &mut scan, &report).await;
                 if let Some(interruption) = scan.interruption {
                     let (followed, _) = state.into_inner();
-                    // A paused pass has left at least one seal.
+                    // A paused pass has left at least one forwarding record.
                     let seals = followed.seals + 1;
                     return interruption.map(|()| PayloadMoveProgress { seals, ..followed });
                 }
             }
         }
         let (mut followed, _) = state.into_inner();
-        // What could not be listed may be seals, so the set is not at rest.
+        // Keys that could not be listed may be forwarding records, so the set is not done.
         followed.unread = skip_log.count();
         followed.seals += followed.unread;
         if followed.failed + followed.unread == 0 {
@@ -165,7 +165,7 @@ impl Rebalancer {
                 scan.interruption = Some(Err(error));
                 None
             })?;
-            // The seals of an object with too many for one turn take the whole budget, and so follow each other.
+            // Batches of an object with too many forwarding records take the whole budget, so they run one at a time.
             let share_min = seals.len() as f64 / FORWARDED_MAX as f64;
             let (from, to) = (pass.source, self.probable_home(&seals[0].0).await);
             let turn = self.admit(Job { from, to, bytes: bytes_of(&seals), share_min }).await;
@@ -263,7 +263,7 @@ impl Rebalancer {
         Ok((!is_paused).then_some(seals))
     }
 
-    /// The seals of the next object that have payload, or will be purged once they are over.
+    /// The forwarding records of the next object that have a payload, or will be purged once they have ended.
     async fn next_forwarded(
         &self,
         set: SetIndex,

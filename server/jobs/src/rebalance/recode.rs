@@ -39,7 +39,7 @@ const RECLAIM_RECHECK: Duration = Duration::from_secs(1);
 /// Uploads come first, so that an interrupted change of parity is finished with that parity.
 const SPACES: [Keyspace; 3] = [Keyspace::Uploads, Keyspace::Objects, Keyspace::Versions];
 
-/// What a payload is to be like.
+/// The layout that a payload should get.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Recode {
     /// On all drives, with the parity that it has.
@@ -259,7 +259,7 @@ impl Rebalancer {
     }
 
     /// The key of the record that the upload `id` is to replace, if a version still has that record.
-    /// The head comes first, because versions only go from there to their archives.
+    /// The head is read first, because a version only moves from there to its version key.
     pub(super) async fn recoded_key(
         &self,
         names: &UploadLocation,

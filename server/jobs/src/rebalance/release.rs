@@ -81,7 +81,7 @@ fn is_of_version(key: &Key) -> bool {
 }
 
 impl Rebalancer {
-    /// Ends those seals of one object whose payload nothing needs any more.
+    /// Deletes those forwarding records of one object whose payloads are no longer needed.
     pub(super) async fn delete_forwarding_records(
         &self,
         pass: &Pass,
@@ -108,7 +108,7 @@ impl Rebalancer {
                 return all_kept();
             }
             if moving.is_some() {
-                // Listings need the seals until the move ends, but the data can be copied now.
+                // Listings need the forwarding records until the move ends, but the data can be copied now.
                 if seals[0].0.space() == Keyspace::Objects {
                     Box::pin(routed.move_payloads(pass, set, &seals[0].0)).await?;
                 }
@@ -154,7 +154,7 @@ impl Rebalancer {
                     at_home[0] = Some(record.operation());
                 } else if waiting.has_changed {
                     let now = routed.read_all(set, seals).await?;
-                    // Absence was judged above.
+                    // Whether a key is absent was decided above.
                     for (operation, now) in at_home.iter_mut().zip(&now) {
                         *operation = operation.and(operation_of(now).or(*operation));
                     }
@@ -257,7 +257,8 @@ impl Rebalancer {
         Ok(reads)
     }
 
-    /// Releases what the `waiting` versions have on `home` by now. If the rest `stays_here`, the seal ends.
+    /// Releases the payloads of the `waiting` versions that are on `home` by now. If the rest
+    /// `stays_here`, the forwarding record is deleted.
     async fn release_some(
         &self,
         (set, home): (SetIndex, SetIndex),
@@ -287,8 +288,8 @@ impl Rebalancer {
         Ok(self.store.registers().read_key(home, &object).await?.head().is_none())
     }
 
-    /// Whether a seal has to stay, though the copied versions of its object are whole at `home`. `at_home` is the operation of
-    /// its key's head there.
+    /// Whether a forwarding record has to stay, although the copied versions of its object are
+    /// complete on `home`. `at_home` is the operation of its key's head there.
     async fn needs_forwarding_record(
         &self,
         (set, home): (SetIndex, SetIndex),
@@ -301,13 +302,13 @@ impl Rebalancer {
         let is_current = at_home == Some(operation);
         let Some(Layout { payload, .. }) = seal.payloads().find(|layout| layout.set == set.0)
         else {
-            // Markers, uploads and overflowed objects have no payload here, and are not to rest on fewer drives than before.
+            // Markers, uploads and overflowed objects have no payload here, and must not end up on fewer drives.
             return Ok(is_current
                 && !self.is_safe_on(home, key).await?
                 && !self.is_recorded_everywhere(home, key).await?);
         };
         if let (Some(object), Keyspace::Objects | Keyspace::Versions) = (&object, key.space()) {
-            // A payload that no version lists is never listed again, so the walk may be older than this seal's turn.
+            // A payload that no version lists is never listed again, so an earlier scan of the versions suffices.
             let listed = self.listed_once(home, object, listed).await?;
             return Ok(is_current || listed.payloads.contains(&payload));
         }
@@ -351,7 +352,7 @@ impl Rebalancer {
         Ok(holders.count() == self.store.sets().drive_count(set))
     }
 
-    /// What the versions of `object` list, unless that is `known` already.
+    /// The payloads that the versions of `object` list. The result is cached in `known`.
     pub(super) async fn listed_once<'a>(
         &self,
         home: SetIndex,
@@ -423,7 +424,7 @@ impl Rebalancer {
             true => self.store.payload_io().parts_payloads(key, seal).await.unwrap_or_default(),
             false => Vec::new(),
         };
-        // It goes on saying whether there were versions, whose archives may have seals of their own.
+        // The tombstone keeps the lineage, because version keys may have forwarding records of their own.
         let tombstone = registers.tombstone().with_lineage(seal.lineage());
         registers.write_key(set, Write::end_forwarding(key.clone(), tombstone, read)).await?;
         if let Some(object) = object_of(key) {

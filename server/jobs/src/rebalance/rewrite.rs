@@ -40,7 +40,7 @@ use super::payloads::ForwardedKey;
 use super::recode::Recode;
 use super::release::ReferencedPayloads;
 
-/// Parts that are written again at the same time.
+/// The most parts that are rewritten concurrently.
 const PARTS_IN_FLIGHT: usize = 4;
 /// After this many bytes of its parts, a version gets a new record, and the old parts are released.
 pub(super) const STEP_BYTES_MAX: u64 = 4 << 30;
@@ -68,8 +68,7 @@ pub(super) enum Purpose {
 }
 
 impl Rebalancer {
-    /// What the record of `key` says once all of its payloads are on the set `home`, and the copy that travels
-    /// with it.
+    /// The fields of the record of `key` once all its payloads are on the set `home`, and its co-staged copy.
     pub(crate) async fn rewritten(
         &self,
         home: SetIndex,
@@ -178,7 +177,7 @@ impl Rebalancer {
         self.store.uploads().end_upload(names, &before).await
     }
 
-    /// Ends the keys of an upload's parts. Their payloads belong to the object, if that lists them.
+    /// Deletes the keys of an upload's parts. Payloads that the object lists are kept.
     pub(super) async fn end_parts_of(
         &self,
         names: &UploadLocation,
@@ -232,12 +231,12 @@ struct PayloadRewrite<'a> {
     key: &'a Key,
     record: &'a Record,
     before: &'a KeyRead,
-    /// Of the record that will name them.
+    /// The operation of the record that will list the new payloads.
     operation: OperationId,
 }
 
 impl PayloadRewrite<'_> {
-    /// The record's new operation id and payloads, and the copy that travels with it.
+    /// The record's new operation id and payloads, and its co-staged copy.
     async fn payloads(&self) -> Result<(OperationId, Vec<Layout>, Option<SmallShard>)> {
         let own: Vec<Layout> = self.record.payloads().collect();
         let Some(names) = rewriting_of(self.place.set, self.key, self.record) else {
@@ -270,7 +269,7 @@ impl PayloadRewrite<'_> {
         stream::iter(parts).buffered(PARTS_IN_FLIGHT).try_collect().await
     }
 
-    /// One payload of several, as the part of that number. It may be there from an earlier time.
+    /// Rewrites one of several payloads as the part with that number. An earlier attempt may have written it.
     async fn part(&self, names: &UploadLocation, number: u32, layout: &Layout) -> Result<Layout> {
         let set = self.place.set;
         let stays = match self.purpose {
@@ -282,7 +281,7 @@ impl PayloadRewrite<'_> {
         }
         let key = names.part(number);
         let before = self.rebalancer.store.registers().read_key(set, &key).await?;
-        // The version of such a part says which payload it was made of.
+        // The version id of such a part is the id of its source payload.
         let version = VersionId(layout.payload.0);
         let there = before.live().filter(|record| record.version() == version);
         let there = there.and_then(|record| record.payloads().next());

@@ -53,7 +53,8 @@ async fn leave_room(store: &Store, bytes: u64) {
     rebalancer.begin_reshape(plan).await.unwrap();
 }
 
-/// Runs passes until they change nothing. Returns the versions on the new set, and the seals that are left.
+/// Runs passes until they change nothing. Returns the versions on the new set, and the forwarding
+/// records that are left.
 async fn move_data(store: &Store, key: &Bytes, versions: &[Version]) -> (usize, u64) {
     let mut seals = 0;
     for _ in 0..5 {
@@ -79,7 +80,7 @@ async fn bytes_on_old_set(store: &Store) -> u64 {
 
 #[test]
 fn versions_that_exceed_the_room_are_copied_and_released_in_turns() {
-    // The seal of a small head ends first, and those of its archives stay.
+    // The forwarding record of a small head is deleted first, and those of its version keys stay.
     for has_small_head in [false, true] {
         run(1, 2, LENGTH, async move |store, _| {
             let key = keys_on(&store, OLD.0).next().unwrap();

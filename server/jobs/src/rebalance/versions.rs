@@ -44,7 +44,8 @@ pub(super) struct WaitingVersions {
 }
 
 impl WaitingVersions {
-    /// Whether one of them may need what `seal` retains. The seal of a manifest does not list the parts.
+    /// Whether one of them may need a payload that the forwarding record `seal` retains. That of a
+    /// manifest does not list the parts.
     pub(super) fn need(&self, seal: &Record) -> bool {
         self.versions.contains(&seal.version())
             || seal.payloads().any(|layout| self.payloads.contains(&layout.payload))
@@ -74,8 +75,8 @@ fn bytes_elsewhere(home: SetIndex, payloads: &[Layout]) -> u64 {
 }
 
 impl Rebalancer {
-    /// Writes payloads again that versions of an object have on other sets than the one where it lives. Returns
-    /// the versions that have to wait, if everything that the object has on `home` is safe there.
+    /// Copies to `home` the payloads that an object's versions have on other sets. Returns the
+    /// versions that have to wait, or `None` unless all the object's data on `home` is safe there.
     pub(super) async fn move_payloads(
         &self,
         pass: &Pass,
@@ -111,7 +112,7 @@ impl Rebalancer {
         Ok((are_safe? && is_safe).then_some(waiting))
     }
 
-    /// Whether all that the versions of an object have outside the source is safe.
+    /// Whether all payloads that an object's versions have outside the source are safe.
     pub(super) async fn are_versions_safe(
         &self,
         pass: &Pass,
@@ -163,7 +164,7 @@ impl Rebalancer {
         Ok(Range::all(home, archives_of(object)).with_markers().with_forwarded())
     }
 
-    /// Returns whether all that the version has on `home` is safe there. If that is not all of it, the
+    /// Returns whether the version's payloads on `home` are safe there. If it still has others, the
     /// version is added to `waiting`.
     async fn move_version(
         &self,
@@ -182,7 +183,7 @@ impl Rebalancer {
         let (payload_io, mut payloads, mut current) =
             (self.store.payload_io(), Vec::from_iter(record.payloads()), record.clone());
         let assignment = self.store.registers().assignment_cache().known();
-        // What lies on a third set that stays is left to that set's own pass.
+        // A payload on a third set that is not leaving is left to that set's own pass.
         let is_due = |layout: &Layout| {
             let set = SetIndex(layout.set);
             set != home && (pass.source == set || pass.is_delegated || assignment.is_leaving(set))
@@ -423,7 +424,7 @@ impl Rebalancer {
         let write = Write::staged(key.clone(), next.clone(), condition, before, copy);
         let write = if overflows { write.overflowing() } else { write };
         match self.store.registers().write_key(home, write).await {
-            // It was overwritten or updated, or is an archive by now.
+            // The version was overwritten or updated, or has become noncurrent.
             Err(Error::PreconditionFailed | Error::NoSuchKey) => Ok(None),
             written => written.map(|()| Some(next)),
         }

@@ -42,12 +42,12 @@ pub struct Sweep {
 }
 
 pub(super) enum ReferenceState {
-    /// Of a version of that size, which may be the head of its key.
+    /// A version of this size needs the chunks. It may be the head of its key.
     Held {
         bytes: u64,
         is_head: bool,
     },
-    /// The transition has not come to its end.
+    /// The transition has not finished.
     Open,
     /// The version is absent, but may not have been deleted.
     Kept,
@@ -165,7 +165,7 @@ impl Sweep {
             {
                 return Ok(ReferenceState::Kept);
             }
-            // The reference stays if an attempt writes it again from now on: that may have sent more.
+            // The reference stays if a transition rewrites it from now on, since that may have sent more chunks.
             let before = values.get_for_update(&reference::name_of(&stub.tier, stub.id)).await?;
             self.remove_chunks(stub).await?;
             values.update(before, None).await?;
@@ -308,7 +308,7 @@ impl Tiering {
         }))
     }
 
-    /// Gives the version another record that says the same, so that no transition that is under way can end.
+    /// Rewrites the version's record unchanged, so that no transition in progress can commit.
     async fn end_transition(
         &self,
         tier_reference: &TierReference,

@@ -44,7 +44,7 @@ static KEY: Bytes = Bytes::from_static(b"key");
 #[derive(Default)]
 struct InMemory {
     tier_chunks: RefCell<BTreeMap<String, Bytes>>,
-    /// So many more trips succeed.
+    /// The number of further requests that succeed.
     trips_left: Cell<usize>,
 }
 
@@ -106,7 +106,7 @@ fn bytes(length: usize) -> Bytes {
 }
 
 impl Tested {
-    /// In so many parts, or in none.
+    /// Writes a multipart upload with this many `parts`, or a single PUT if that is 0.
     async fn put(&self, body: &Bytes, parts: usize) {
         let store = &self.store;
         if parts == 0 {
@@ -141,7 +141,7 @@ impl Tested {
         self.store.objects().head(BUCKET, &KEY, version).await.unwrap()
     }
 
-    /// In tier chunks of two chunks.
+    /// Transitions the version, with two encryption chunks in each tier chunk.
     async fn leave(&self, info: &ObjectInfo) -> Result<()> {
         let (name, tier) = (info.version.unwrap_or(VersionName::Null), TIER.to_owned());
         let leaving = DueTransition { key: KEY.clone(), name, operation: info.operation, tier };
@@ -190,7 +190,7 @@ impl Tested {
         self.tier.tier_chunks.borrow().len()
     }
 
-    /// Those that the drives have once all upkeep is done.
+    /// The number of payloads on the drives after all background cleanup.
     async fn payloads(&self) -> usize {
         let (upkeep, set) = (self.store.for_records(), SetIndex(0));
         Box::pin(upkeep.uploads().sweep(set, Duration::ZERO)).await.unwrap();
@@ -265,7 +265,7 @@ fn a_transition_frees_the_drives_and_preserves_every_kind_of_version() {
 
 #[test]
 fn a_transition_that_stops_anywhere_loses_nothing_and_leaves_nothing() {
-    // Four tier chunks, and the look at the last.
+    // Four requests store the tier chunks, and a fifth checks the last one.
     for trips in 0..5 {
         run(1, async move |tested| {
             let body = bytes(400_000);

@@ -27,13 +27,13 @@ use super::reference::{self, TierReference};
 
 /// 8 MiB. A tier chunk is buffered whole, because its MD5 is sent first.
 const CHUNKS_PER_TIER_CHUNK: u16 = 128;
-/// Times that a tier reference is written again because another write came in between.
+/// How often a tier reference is rewritten because another write came in between.
 const RACES_MAX: usize = 16;
 const REFERENCE_RETRY_PAUSE: Duration = Duration::from_secs(10);
 
 impl Tiering {
-    /// Fails as a condition does where the version has another record by now. `is_wanted` is asked before the drives
-    /// let go of anything.
+    /// Fails like a precondition if the version has another record by now. `is_wanted` is called
+    /// before the drives free any data.
     pub(crate) async fn transition(
         &self,
         bucket: &Bucket,
@@ -62,7 +62,7 @@ impl Tiering {
         if record.operation() != *operation || !is_local {
             return Err(Error::PreconditionFailed);
         }
-        // What this release cannot read it would not know how to give back.
+        // An envelope that this release cannot decode would make the data on the tier unreadable.
         if MinioStub::of(&record.extension()).is_none() {
             envelope_of(&record.extension())?;
         }

@@ -24,12 +24,12 @@ use super::{CoreShare, DeliveryStats, Webhooks};
 use crate::attempt::{Attempt, Outcome};
 use crate::events::Subject;
 
-/// Documents that are packed together at most.
+/// The most documents in one batch.
 const PACK_DOCUMENTS_MAX: usize = 1000;
 /// Requests of one core to one target at a time.
 const AT_ONCE: usize = 8;
 const RETRIES_BEFORE_SETTING_ASIDE: u32 = 3;
-/// Of a file, with pauses of a minute together.
+/// The attempts to read a queue file. The pauses between them add up to a minute.
 const READS_MAX: u32 = 6;
 const READ_BACKOFF: Backoff = Backoff::new(Duration::from_secs(2), PAUSE_MAX);
 /// How often a copy with queued events checks whether it is activated.
@@ -44,18 +44,18 @@ struct DeliveryState {
     runtime: RuntimeHandle,
     endpoint: Rc<Endpoint>,
     part: CoreShare,
-    /// Of the documents that wait in memory.
+    /// Counts the memory of the documents that are queued in memory.
     memory: Account,
     /// Limits all queues of the node together.
     pool: SharedMemory,
     /// Set if the target takes events.
     event_store: Option<Store>,
-    /// Where files are, if there are any.
+    /// The folder of the queue files, if the target has a queue directory.
     folder: Option<PathBuf>,
     directory: FailureState,
-    /// Of those that wait, the ones that would be lost with this process.
+    /// The number of queued documents that would be lost if this process ended.
     unsettled: Cell<usize>,
-    /// Of all that wait. Those of a pack count until its last document is through.
+    /// The size of all queued documents. Those of a batch count until its last document is finished.
     bytes: Cell<usize>,
 }
 
@@ -139,7 +139,7 @@ impl DeliveryState {
         self.endpoint.target()
     }
 
-    /// In this core's share of the queue, for one more document however long.
+    /// Whether this core's share of the queue has space for one more document of any length.
     fn has_room(&self) -> bool {
         let (target, cores) = (self.target(), usize::from(self.part.cores));
         self.endpoint.waiting_on_node() < target.queue.div_ceil(cores) as u64
@@ -184,7 +184,7 @@ impl DeliveryState {
         }
     }
 
-    /// Has sent what an earlier process left, and gives out the number of the next file.
+    /// Queues the files that an earlier process left, and returns the number of the next file.
     async fn look_for_left(&self, packs: &UnboundedSender<DeliveryBatch>) -> u64 {
         let Some(folder) = self.folder.clone() else { return 0 };
         let part = self.part.clone();
@@ -203,7 +203,7 @@ impl DeliveryState {
         next
     }
 
-    /// `None` where there is no directory, or it cannot be written: then they are held in memory.
+    /// Writes a queue file. `None` if there is no directory or the write fails; the documents then stay in memory.
     async fn keep(&self, number: u64, documents: &[Bytes]) -> Option<QueueFile> {
         let (folder, core) = (self.folder.clone()?, self.part.core);
         let documents = documents.to_vec();
@@ -260,7 +260,8 @@ impl DeliveryState {
         }
     }
 
-    /// A lack of descriptors or of memory passes. A file that stays unreadable is left for the next start.
+    /// Retries, because a lack of descriptors or memory is temporary. A file that stays unreadable
+    /// is left for the next start.
     async fn read(&self, kept: &QueueFile) -> Option<Vec<Bytes>> {
         for attempt in 0..READS_MAX {
             if attempt > 0 {
@@ -278,7 +279,7 @@ impl DeliveryState {
         None
     }
 
-    /// Whether all are delivered, or given up as the operator wants it.
+    /// Returns whether all documents were delivered, or dropped after the operator's retry limit.
     async fn send_each(&self, documents: &[Bytes]) -> bool {
         let batch = self.target().batch;
         let requests = documents.chunks(batch).map(|documents| self.deliver(documents));

@@ -153,7 +153,7 @@ impl Endpoint {
         }
     }
 
-    /// Logs the first event since none was set aside.
+    /// Logs an event that is set aside, unless earlier ones still are.
     pub fn report_set_aside(&self, document: &[u8], outcome: &Outcome) {
         let (Subject { name, key }, Some(cause)) = (Subject::of(document), outcome.cause()) else {
             return;

@@ -25,7 +25,7 @@ pub async fn reach(
 }
 
 impl Webhooks {
-    /// Fails with cause and remedy where this node cannot reach the endpoint, or write into the directory.
+    /// Fails with the cause and a remedy if this node cannot reach the endpoint or write to the queue directory.
     pub async fn probe(&self, target: &Target) -> Result<(), String> {
         let (Target { name, timeout, .. }, origin) = (target, target.origin());
         match &target.destination {

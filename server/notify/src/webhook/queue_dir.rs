@@ -21,7 +21,7 @@ pub(super) struct QueueFile {
     /// The order in which they were written.
     number: u64,
     pub(super) documents: usize,
-    /// Theirs, without the ends of the lines.
+    /// The size of the documents, without their line endings.
     pub(super) bytes: usize,
     path: PathBuf,
 }

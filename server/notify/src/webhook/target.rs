@@ -19,7 +19,7 @@ use crate::broker::config::BrokerConfig;
 
 const BROKER_BATCH: usize = 256;
 pub(super) const QUEUE_DOCUMENTS: usize = 100_000;
-/// Room in bytes for each document that may wait, which usual ones do not fill; and that of a short queue.
+/// A queue's byte allowance for each document, which exceeds a typical document's size, and its minimum in total.
 const QUEUE_BYTES_EACH: usize = 2 << 10;
 pub(super) const QUEUE_BYTES_MIN: usize = 16 << 20;
 const PAUSE: Duration = Duration::from_secs(3);
@@ -40,16 +40,16 @@ pub struct Target {
     pub destination: Destination,
     /// Sent as it is in the header Authorization.
     pub token: Option<Secret>,
-    /// Documents of one request.
+    /// The most documents in one request.
     pub batch: usize,
     /// Documents that may wait, on all cores together.
     pub queue: usize,
     /// Whether the operator has set `queue`.
     pub is_queue_configured: bool,
     pub directory: Option<PathBuf>,
-    /// Attempts after which a document is given up.
+    /// The number of attempts after which a document is dropped.
     pub attempts: Option<u64>,
-    /// After the first attempt that fails. It grows from one to the next.
+    /// The pause after the first failed attempt. It grows with each further failure.
     pub pause: Duration,
     /// For each attempt.
     pub timeout: Duration,

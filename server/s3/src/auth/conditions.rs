@@ -22,7 +22,7 @@ use crate::protocol::request::Request;
 use crate::protocol::target::parse_decimal;
 use crate::protocol::{attributes, tagging};
 
-/// Where and when a request came.
+/// A request's origin and time of arrival.
 #[derive(Clone, Copy)]
 pub struct Arrival {
     /// The other end of the connection, or the client that a trusted proxy reports.
@@ -192,7 +192,7 @@ pub(super) fn add_request(
         add(Name::Prefix, "prefix");
         add(Name::Delimiter, "delimiter");
         if let Some(value) = request.target.query.filled("max-keys") {
-            // The listing refuses what is no number.
+            // The listing would also reject a value that is not a number.
             let keys = parse_decimal(value).and_then(|keys| i64::try_from(keys).ok());
             let keys = keys.ok_or_else(|| {
                 S3Error::new(Code::InvalidArgument, "max-keys must be a whole number.")

@@ -54,7 +54,7 @@ impl BucketApi {
         policy: Option<Bytes>,
     ) -> Result<String, S3Error> {
         check_key(prefix.as_bytes())?;
-        // One that is not understood allows nothing.
+        // A policy that cannot be parsed allows nothing.
         let policy = policy.and_then(|text| self.auth.policies.read(bucket, text).ok());
         let is_blocked = policy.as_ref().is_some_and(|policy| policy.is_public())
             && self.auth.public_access(bucket).await?.restricts;
@@ -113,7 +113,7 @@ impl BucketApi {
         })
     }
 
-    /// Puts a bucket under the policy that a document is.
+    /// Validates a policy document and stores it as the bucket's policy.
     async fn set_policy(&self, bucket: &str, text: Bytes) -> Result<(), S3Error> {
         self.store.buckets().get(bucket).await?;
         let (policy, text) = validate(bucket, &text)?;
@@ -141,7 +141,7 @@ impl BucketApi {
         let bucket = request.bucket();
         let is_public = match self.store.buckets().setting(bucket, POLICY).await? {
             None => false,
-            // One that is not understood allows nothing.
+            // A policy that cannot be parsed allows nothing.
             Some(text) => Policy::parse(&text, PolicyOwner::Bucket(bucket))
                 .is_ok_and(|policy| policy.is_public()),
         };
@@ -177,7 +177,7 @@ fn too_large(bytes_max: usize, with: &str) -> S3Error {
         .with("MaxSizeAllowed", bytes_max.to_string())
 }
 
-/// Whether a document says so, and nothing else: a misspelt element must not end a policy.
+/// Whether a document has an empty `Statement` and no unknown element. A misspelt element must not delete a policy.
 pub(super) fn has_no_statements(text: &[u8]) -> bool {
     let Ok(Json::Object(mut members)) = Json::parse(text) else { return false };
     members.retain(|(name, _)| !matches!(name.as_str(), "Version" | "Id" | "ID"));

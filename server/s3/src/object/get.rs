@@ -25,7 +25,7 @@ use crate::protocol::response::{
 use crate::protocol::version_id::{requested_version, set_version};
 use crate::protocol::{checksum, encryption};
 
-/// Headers of the answer that a GET may choose, with the parameter that chooses.
+/// The query parameters by which a GET overrides response headers, each with its header.
 const OVERRIDES: [(&str, &str); 6] = [
     ("response-cache-control", "cache-control"),
     ("response-content-disposition", "content-disposition"),
@@ -34,7 +34,7 @@ const OVERRIDES: [(&str, &str); 6] = [
     ("response-content-type", "content-type"),
     ("response-expires", "expires"),
 ];
-/// So many has an answer beside the metadata.
+/// The usual number of response headers, apart from metadata.
 const USUAL_HEADERS: usize = 10;
 /// The largest page of parts in GetObjectAttributes.
 const PARTS_MAX: u32 = 1000;
@@ -138,8 +138,8 @@ impl ObjectApi {
             .is_ok_and(|now| now.operation == info.operation)
     }
 
-    /// The object that a GET asks for, with its parts where one of them is asked for, and what is sent of it, or
-    /// why nothing is.
+    /// Finds the object of a GET, with its parts if one is requested. The result has the bytes to
+    /// send, or the reason why none are sent.
     async fn find(
         &self,
         request: &Request,
@@ -205,7 +205,7 @@ impl ObjectApi {
         let (bucket, key, version) = (request.bucket(), request.key(), requested_version(request)?);
         let wanted = RequestedAttributes::of(request, self.auth.compat.get());
         if wanted.is_err() {
-            // That there is no such bucket says more.
+            // NoSuchBucket takes precedence over this error.
             self.store.buckets().get(bucket).await?;
         }
         let (wanted, store) = (wanted?, self.store_to_read(&request.headers)?);
@@ -379,7 +379,7 @@ impl<'a> ReadParameters<'a> {
         };
         let whole = Span { start: 0, end: info.size };
         let span = match info.etag.parts {
-            // What was not uploaded in parts is its own first part.
+            // An object that is not from a multipart upload is its own first part.
             0 => (number == 1).then_some(whole),
             _ => self.part_of(parts).map(|part| part.span),
         };
@@ -473,7 +473,7 @@ impl<'a> ReadParameters<'a> {
         Ok(answer)
     }
 
-    /// Those of what is sent, where it is the whole or a part: of a range nothing is kept.
+    /// Adds the checksums of the whole object or of the requested part. None is stored for a range.
     fn set_checksums(
         &self,
         answer: &mut S3Response,

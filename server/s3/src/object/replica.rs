@@ -43,7 +43,7 @@ use crate::protocol::response::{self, S3Response, write_response};
 use crate::protocol::version_id::{requested_version, set_version};
 use crate::protocol::{attributes, tagging};
 
-/// So far the time of a replica may be ahead: until then it would stay current among those that follow.
+/// How far in the future a replica's time may be. Until that time it would stay current, even after newer writes.
 const AHEAD_MS_MAX: u64 = 15 * 60 * 1000;
 
 /// The source version ID of a replication request.
@@ -265,7 +265,7 @@ impl ObjectApi {
         Ok(())
     }
 
-    /// The version, with the tags and the protection that the request says.
+    /// Applies the request's tags, retention and legal hold to the version, and returns it.
     async fn amended(
         &self,
         request: &Request,

@@ -32,7 +32,7 @@ const METADATA_BYTES_MAX: usize = 8 << 10;
 /// What a pair takes in the object's record beyond its name and value.
 const PAIR_OVERHEAD_BYTES: usize = 4;
 pub const USER_PREFIX: &str = "x-amz-meta-";
-/// Where a website would send who asks for the object. Nothing here follows it; it is kept and sent.
+/// The object's website redirect. It is stored and returned, but this server never redirects by it.
 pub(crate) const REDIRECT: &str = "x-amz-website-redirect-location";
 /// MinIO's second prefix for user metadata.
 pub(crate) const MINIO_USER_PREFIX: &str = "x-minio-meta-";
@@ -190,7 +190,7 @@ pub fn unquoted(etag: &str) -> &str {
     etag.strip_prefix('"').and_then(|etag| etag.strip_suffix('"')).unwrap_or(etag)
 }
 
-/// Whether it can be one ETag: no list, no weak one, no star in quotes.
+/// Whether the text can be a single ETag: not a list, a weak ETag or a quoted star.
 fn is_etag(text: &str) -> bool {
     let is_part = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
     !text.is_empty() && text.bytes().all(is_part)
@@ -209,7 +209,7 @@ pub(crate) fn write_condition(headers: &HeaderMap) -> Result<Condition, S3Error>
         (None, Some(etag)) if is_etag(unquoted(etag)) => {
             Ok(Condition::Differs(unquoted(etag).to_owned()))
         }
-        // Taken for an ETag it would hold for every object.
+        // If such a value were treated as an ETag, the condition would hold for every object.
         (None, Some(other)) => {
             let text = "If-None-Match on a write request must be * or a single ETag.";
             Err(S3Error::argument("If-None-Match", other, text))
@@ -351,7 +351,7 @@ pub(crate) fn select_bytes(range: &str, size: u64) -> Option<Selection> {
         digits.then(|| text.parse().unwrap_or(u64::MAX))
     };
     let (start, end) = match (first, last) {
-        // The last bytes of nothing are the whole of it.
+        // A suffix range of an empty object selects the whole object.
         ("", suffix) if size == 0 && number(suffix)? > 0 => return None,
         ("", suffix) => (size.saturating_sub(number(suffix)?), size),
         (first, "") => (number(first)?, size),

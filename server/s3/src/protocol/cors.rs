@@ -17,7 +17,7 @@ const RULES_MAX: usize = 100;
 const DOCUMENT_BYTES_MAX: usize = 64 << 10;
 const ID_CHARACTERS_MAX: usize = 255;
 pub const METHODS: [&str; 5] = ["GET", "HEAD", "PUT", "POST", "DELETE"];
-/// What an answer depends on.
+/// The `Vary` header: the request headers that a response depends on.
 const VARIES: &str = "Origin, Access-Control-Request-Headers, Access-Control-Request-Method";
 
 /// CORS rules in order. The first match applies.
@@ -27,12 +27,12 @@ pub struct Rules(Vec<Rule>);
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Rule {
     id: Option<String>,
-    /// Patterns in which one star stands for anything; so are those of headers.
+    /// Patterns in which one `*` matches any text. The allowed headers are such patterns too.
     origins: Vec<String>,
     methods: Vec<String>,
     headers: Vec<String>,
     exposed: Vec<String>,
-    /// In seconds; below zero for not at all.
+    /// In seconds. A negative value disables caching.
     max_age: Option<i64>,
 }
 
@@ -174,7 +174,7 @@ impl Rule {
         }
         response::set(answer, ACCESS_CONTROL_ALLOW_METHODS, &self.methods.join(", "));
         if let Some(names) = wish.headers {
-            // In small letters, as S3 does it.
+            // In lower case, as in S3.
             response::set(answer, ACCESS_CONTROL_ALLOW_HEADERS, &names.to_ascii_lowercase());
         }
         if !self.exposed.is_empty() {

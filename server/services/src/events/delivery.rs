@@ -23,7 +23,7 @@ use futures_util::future::{join, join_all, try_join_all};
 
 use super::order::{Disposal, dispose, removal_steps};
 
-/// The previous owner may be sending for so long.
+/// How long the previous owner may still be sending.
 const HANDOVER: Duration = Duration::from_secs(3);
 /// New events wait for the next retry, so the pause during an outage stays short.
 const OUTAGE_DOUBLINGS_MAX: u32 = 2;
@@ -68,8 +68,8 @@ struct Retry {
 
 #[derive(Default)]
 struct Progress {
-    /// The batches of the last listing. A listing is no snapshot, so it may show a batch without an
-    /// earlier one. It has the predecessors of all that the listing before it has shown.
+    /// The batches of the last listing. A listing is not a snapshot, so it may show a batch without an earlier one. It
+    /// does include the predecessors of every batch that the previous listing showed.
     listed: BTreeSet<Key>,
     /// The keys whose new events are set aside behind an earlier one. `None` until they are read.
     held: Option<BTreeSet<u64>>,
@@ -288,7 +288,7 @@ impl TargetQueues {
         });
     }
 
-    /// The first batches after `after`: enough for so many `rounds`, if there are.
+    /// The first batches after `after`, up to enough for this many `rounds`.
     async fn list(&self, queue: &str, after: Option<Key>, rounds: u64) -> Result<Vec<EventBatch>> {
         let (mut scan, mut size) =
             (self.store.event_queue().scan_from(self.set, queue, after), Size::default());

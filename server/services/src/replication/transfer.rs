@@ -43,8 +43,8 @@ pub(super) type TransferResult = Result<ReplicationOutcome, RemoteError>;
 pub(crate) enum ReplicationOutcome {
     /// With the number of bytes sent.
     Arrived(u64),
-    /// There is nothing to send: the version is gone, lost or under a customer's key, or is a replica that the target does
-    /// not have.
+    /// There is nothing to send: the version is deleted, lost or encrypted with SSE-C, or is a
+    /// replica that the target does not have.
     Void,
 }
 
@@ -115,7 +115,7 @@ fn set_checksum(call: &mut RemoteCall, checksums: &[Checksum]) -> Result<(), Rem
     }
 }
 
-/// A store that knows nothing of replicas would make a version of its own.
+/// Fails unless the target kept the version ID. A store that does not support replication would assign its own.
 fn check_id(answer: &Response, id: &str) -> Result<(), RemoteError> {
     match header(answer, VERSION_ID.as_str()) == Some(id) {
         true => Ok(()),
@@ -227,7 +227,7 @@ impl KeyReplication<'_> {
             || info.protection.retention.is_some_and(|one| now_ms < one.until_ms)
     }
 
-    /// Asks the target, unless an earlier response has told.
+    /// Whether the target merges replicas. It is asked unless an earlier response has shown that.
     async fn target_merges(&self) -> Result<bool, RemoteError> {
         if let Some(merges) = self.link.merges.get() {
             return Ok(merges);
@@ -242,7 +242,7 @@ impl KeyReplication<'_> {
         Ok(merges)
     }
 
-    /// What the version is called at the target, and whether it is there.
+    /// The version's ID at the target, and whether it exists there.
     async fn find(&self, name: &str, alias: &str) -> Result<(String, Presence), RemoteError> {
         let mut id = preferred_id(name, alias);
         loop {
@@ -299,7 +299,8 @@ impl KeyReplication<'_> {
         call.set(STATUS, REPLICA).map(|()| call)
     }
 
-    /// The one place where the bytes of a version are read for a target. A null version may be another than `info` by now.
+    /// The only place that reads a version's bytes for a target. A null version may have been
+    /// replaced since `info` was read.
     async fn open(
         &self,
         name: VersionName,

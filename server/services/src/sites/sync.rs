@@ -33,9 +33,9 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// Changes to a bucket's policy or tags are not announced, so each round checks this many buckets in turn.
 const BUCKETS_IN_TURN: usize = 16;
 const ITEMS_IN_FLIGHT: usize = 16;
-/// After this identities are compared though no change was published: its maker may have been cut off.
+/// Identities are compared at this interval even if no change was published, since a writer may have been interrupted.
 const COMPARED_EVERY: Duration = Duration::from_secs(600);
-/// For a site that does not answer, and what could not be taken from one.
+/// The retry delay for a site that does not answer, and for changes that could not be applied.
 const RETRIED_AFTER: Duration = Duration::from_secs(5);
 /// Between two log lines about the same error.
 const LOG_INTERVAL: Duration = Duration::from_secs(3600);
@@ -45,7 +45,7 @@ const BYTES_PER_FINGERPRINT: u64 = 256;
 
 #[derive(Default)]
 struct SiteSync {
-    /// Of this site and the others, when the rest was learned.
+    /// This site's ID and the peer sites, for which the other fields are valid.
     sites: (String, BTreeMap<String, Site>),
     /// The revision at which identities were compared last, and when.
     compared: Option<(Option<Bytes>, Moment)>,
@@ -58,7 +58,7 @@ struct SiteSync {
     bucket_watch: BucketWatch,
     /// All buckets, as of the watch's last list.
     listed: Rc<BTreeMap<String, Bucket>>,
-    /// As they were when they were looked at last.
+    /// The buckets as they were when they were last checked.
     buckets: BTreeMap<String, Bucket>,
     turn: usize,
     links: BTreeMap<String, PeerSiteState>,
@@ -69,9 +69,9 @@ struct SiteSync {
 /// The sync state of one peer site.
 #[derive(Default)]
 struct PeerSiteState {
-    /// Its pages, as they were when they were taken.
+    /// The summary of the peer's pages, as they were when they were last applied.
     taken: Summary,
-    /// Those of which something was left, and since when.
+    /// The pages with a change that could not be applied, and the time of that failure.
     left: BTreeMap<u8, Moment>,
     silent_since: Option<Moment>,
     /// The peer's token key, once it is stored and in force.
@@ -196,7 +196,7 @@ impl SiteSync {
             site_group.remove_stale_metadata().await?;
             *self = Self { sites, logged: std::mem::take(&mut self.logged), ..Self::default() };
         }
-        // Without others it has left, or its invitation is being written.
+        // Without peers, this site has left the group or its invitation is being written.
         if site_group.others.is_empty() {
             return Ok(Next::Interval);
         }
@@ -206,7 +206,7 @@ impl SiteSync {
             rebuilt = Box::pin(site_group.rebuild_locked_entries()).await?;
             self.has_no_locked_entries = rebuilt.is_ok();
         }
-        // Whatever fails here, what the others have taken away is heard.
+        // Even if this fails, the round continues, so that revocations at other sites are applied.
         let noticed = rebuilt.and(self.notice(&mut site_group).await);
         let now = server.store.runtime().now();
         for ticket in site_group.others.keys() {
@@ -274,7 +274,7 @@ impl SiteSync {
         of_identities
     }
 
-    /// Shows all entries, and makes their summary.
+    /// Passes every entry to `show`, and computes their summary.
     async fn read_metadata(
         &mut self,
         site_group: &SiteGroup<'_>,
@@ -449,7 +449,8 @@ impl SiteSync {
 }
 
 impl SiteGroup<'_> {
-    /// What is left of sites that were removed and of former site metadata; of a site that has left, all.
+    /// Deletes the leftovers of removed sites and of former site metadata. If this site has left
+    /// the group, it deletes all.
     async fn remove_stale_metadata(&self) -> Result<(), S3Error> {
         let (server, own) = (self.server, &self.own);
         if server.revoke_sites(|ticket| own.removed.contains(ticket)).await? {
@@ -458,7 +459,7 @@ impl SiteGroup<'_> {
         let mut former = server.identities.list::<EncryptedSiteEntry>().await?;
         former.retain(|(name, _)| own.has_left || !name.starts_with(&own.ticket));
         let sites = server.identities.list::<Site>().await?;
-        // What was listed is not that of a later membership.
+        // If the membership has changed meanwhile, the listed records may belong to the new one.
         if server.replication.membership().await?.as_ref() != Some(own) {
             return Ok(());
         }

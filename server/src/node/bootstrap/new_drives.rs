@@ -26,7 +26,7 @@ use crate::node::peer_service::LocalDriveSlots;
 
 const TURN_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// What the cores of a node share, because a peer's call may arrive on any of them.
+/// State that the cores of a node share, because a peer's call may arrive on any of them.
 #[derive(Default)]
 pub(crate) struct Bootstrap {
     state: Mutex<BootstrapState>,
@@ -48,7 +48,7 @@ impl Drop for Turn<'_> {
 pub(crate) struct NewDrives {
     runtime: CoreRuntime,
     shared: Arc<Bootstrap>,
-    /// By the sets that the command line lists.
+    /// Indexed by the sets that the command line lists.
     slots: Rc<LocalDriveSlots>,
     /// The number of sets on the command line.
     listed_sets: usize,
@@ -175,7 +175,7 @@ impl NewDrives {
         self.state().mark(ticket).map_err(text)?;
         let _turn = self.turn().await;
         let marking = self.slots_from(first).map(|(set, position, drive)| async move {
-            // They know how many sets there are since they were formatted.
+            // The drives have stored the number of sets since they were formatted.
             let host = self.host(deployment, SetCount::default(), *set, *position, drive);
             // After a failure, the drive is marked when it is opened later.
             if let Err(error) = local_drives::mark_formatted(&host).await {

@@ -55,12 +55,12 @@ impl Default for QuotaCache {
 struct QuotaUsage {
     /// The last report of each set.
     reported_bytes: Vec<u64>,
-    /// When the last question began, and when the last one ended.
+    /// When the last usage query began, and when the last one ended.
     asked: Option<Moment>,
     answered: Option<Moment>,
     /// How much longer than usual the report is trusted.
     extension: Duration,
-    /// Of writes of this core that are under way, and of all that ended.
+    /// The bytes of this core's writes that are in progress, and of all that have ended.
     under_way: u64,
     ended: u64,
     /// The bytes of finished writes at the time when drives were asked for their usage.
@@ -68,7 +68,8 @@ struct QuotaUsage {
 }
 
 impl QuotaUsage {
-    /// Drives had `reported_bytes` when so much had ended. Of questions that meet the later one counts.
+    /// Records that drives had `reported_bytes` when `ended` bytes of writes had ended. Of
+    /// overlapping queries, the later one counts.
     /// A set without a report keeps its previous one.
     fn tell(&mut self, reported_bytes: &[Option<u64>], ended: u64) {
         if ended >= self.ended_at_report && reported_bytes.iter().any(Option::is_some) {
@@ -76,7 +77,7 @@ impl QuotaUsage {
             for (known, reported) in self.reported_bytes.iter_mut().zip(reported_bytes) {
                 *known = reported.unwrap_or(*known);
             }
-            // It may have been forgotten meanwhile, and counts again.
+            // The entry may have been evicted meanwhile, which restarts its count.
             self.ended_at_report = ended.min(self.ended);
         }
     }
@@ -116,7 +117,8 @@ impl QuotaCache {
         look(self.0.borrow_mut().get_or_insert_with(&bucket, QuotaUsage::default))
     }
 
-    /// Drives are asked from now on. What has ended by now is in their answer, but for what they learn just then.
+    /// Notes the start of a usage query, and returns the bytes of ended writes. The drives' replies
+    /// include those, except for writes that they are only just learning of.
     fn ask(&self, bucket: Incarnation, now: Moment) -> u64 {
         self.with(bucket, |used| {
             used.asked = Some(now);
@@ -133,7 +135,7 @@ impl QuotaCache {
 }
 
 impl Buckets {
-    /// Room for `bytes` more in a bucket. Nothing is asked where it has no quota.
+    /// Reserves `bytes` of a bucket's quota. No drive is asked if it has no quota.
     pub(crate) async fn reserve_quota(
         &self,
         quota: Quota,
@@ -229,7 +231,7 @@ impl Buckets {
     }
 }
 
-/// Bytes that a write takes the place of, where it is not kept beside them.
+/// The bytes of the version that a write replaces; 0 if that version is kept.
 pub(crate) fn replaced_bytes(versioning: Versioning, head: Option<&Record>) -> u64 {
     let replaced = head.filter(|head| versioning != Versioning::Enabled && is_null(head));
     replaced.map_or(0, Record::size)
@@ -242,7 +244,7 @@ mod tests {
     #[test]
     fn writes_since_a_usage_query_are_counted_even_if_queries_overlap() {
         let mut used = QuotaUsage { ended: 100, ..QuotaUsage::default() };
-        // Two ask now, and 50 more bytes are written before they are answered.
+        // Two queries start now, and 50 more bytes are written before they are answered.
         used.ended += 50;
         used.tell(&[Some(100)], 100);
         assert_eq!(used.bytes(), 150);

@@ -16,7 +16,7 @@ use crate::error::{EncryptionError, Error, Result};
 use crate::key_service::{KeyService, KeyServiceError, KeyServiceErrorKind};
 use crate::wrapping::{RewrapReminder, RewrapStep};
 
-/// Between two attempts, while drives or the service are offline or another node is at it.
+/// The interval between attempts, while drives or the service are offline or another node is rewrapping.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// Between two checks for rotated keys: after a move was refused, and otherwise.
 const REFUSED_INTERVAL: Duration = Duration::from_secs(60);

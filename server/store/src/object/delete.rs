@@ -111,7 +111,7 @@ impl WritableKey {
         let before = self.registers().read_key(self.place.set, &key).await?;
         let versioning = bucket.versioning_of(&deletion.key);
         let keeps = keeps_versions(versioning, before.head());
-        // What lifecycle rules delete is each store's own affair.
+        // Deletions by lifecycle rules are not replicated: each store applies its own rules.
         let standing = deleter.standing();
         let rules = match standing {
             None => self.replication_queue().rules_for_key(bucket, &deletion.key).await?,
@@ -144,7 +144,7 @@ impl WritableKey {
         }
     }
 
-    /// Where no versions are kept.
+    /// Deletes the object of a key that keeps no versions.
     async fn delete_only_version(
         &self,
         key: Key,
@@ -205,7 +205,7 @@ impl WritableKey {
         Err(Error::Busy)
     }
 
-    /// The current version gets a successor that says that the key is deleted, even where there is none.
+    /// Writes a delete marker as the current version, even if the key has no version.
     async fn mark_deleted(
         &self,
         key: Key,
@@ -237,7 +237,7 @@ impl WritableKey {
         Ok(Deleted { version, marker: true, was_absent: false })
     }
 
-    /// Removes one version for good. Succeeds as well where it is not there.
+    /// Permanently deletes one version. Also succeeds if it does not exist.
     fn remove_version<'a>(
         &'a self,
         key: &'a Key,
@@ -341,7 +341,7 @@ impl WritableKey {
         Err(Error::Busy)
     }
 
-    /// Whether a version has that standing under the head that was `read`.
+    /// Whether a version has the position `standing` among the key's versions, under the head that was `read`.
     async fn stands(
         &self,
         key: &Key,
@@ -380,8 +380,8 @@ impl WritableKey {
         Ok(current.is_some_and(|current| current.which == version.which))
     }
 
-    /// The slot after the head says that the version is removed, and which one is current now. Fails as
-    /// [`Error::Busy`] where another write has that slot.
+    /// Decides a record after the head that removes the version and names the new current one.
+    /// Fails with [`Error::Busy`] if another write takes that slot.
     async fn remove_current(&self, key: &Key, read: &KeyRead, version: &Version) -> Result<()> {
         let head = read.head().expect("a version is there");
         if let Some(removal) = Removal::of(&head.1) {
@@ -393,7 +393,7 @@ impl WritableKey {
             self.registers().next_current((self.place.set, key), head, version.which).await?;
         let removal = match &version.archived {
             None => {
-                // What the tombstone in the archive follows has to be known there.
+                // The version key must hold the record that its tombstone will follow.
                 self.registers()
                     .store_noncurrent(self.place.set, key, head.0, &head.1, read.found.generation)
                     .await?;
@@ -424,7 +424,7 @@ impl WritableKey {
     }
 }
 
-/// What a deletion of something that is not there comes to.
+/// The result of deleting an object that does not exist.
 fn missing(condition: &Condition) -> Result<()> {
     match condition {
         Condition::None | Condition::Absent | Condition::Differs(_) => Ok(()),

@@ -70,7 +70,7 @@ pub(super) fn by_confirmed_time(now: Times, check: impl Fn(u64) -> Result<()>) -
     }
 }
 
-/// Fails where a retention that binds would become shorter, or of another mode.
+/// Fails if a retention in force would be shortened or change its mode.
 fn check_change(
     from: ObjectLockState,
     to: ObjectLockState,
@@ -218,8 +218,8 @@ impl Objects {
 }
 
 impl WritableKey {
-    /// Succeeds once no removal of the version that was weighed before this call can be decided any more. One that
-    /// is archived and current is removed in the slot after the key's head, not in its archive: that slot is taken.
+    /// Succeeds once no removal of the version that was checked before this call can still be decided. A version that
+    /// is current but stored in its version key is removed in the slot after the key's head, so this takes that slot.
     pub(super) async fn fence_removals(&self, key: &Key, name: VersionName) -> Result<()> {
         let set = self.place.set;
         for _ in 0..ATTEMPTS {

@@ -13,7 +13,7 @@ use crate::error::{Error, Result};
 
 /// Versions that are listed, and then removed, at once.
 const PAGE: u32 = 1000;
-/// Times that a bucket is cleared into which others go on writing.
+/// How often a bucket is emptied while other clients keep writing to it.
 const ATTEMPTS: u32 = 3;
 
 impl Objects {

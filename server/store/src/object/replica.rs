@@ -29,7 +29,7 @@ use crate::rules::merge::{Attributes, DeletedState, Merged, ReplicaUpdate, Stamp
 use crate::rules::replication::{Rules, TargetId};
 use crate::version::{Removal, VersionName, VersionSelector, has_external_ids};
 
-/// Races against other writers of the key that are lost before it is given up for now.
+/// How many races against other writers of the key may be lost before the request fails.
 const RACES_MAX: u32 = 64;
 type ReplicaChange<'a> = &'a dyn Fn(&mut Fields, Option<&Rules>) -> Result<()>;
 /// Whether the sender may change a version's attributes from the first to the second. It is asked
@@ -179,7 +179,8 @@ impl Objects {
         Ok(written)
     }
 
-    /// The version that an upload was to become, if it has come otherwise and the head that was `read` knows it.
+    /// The version that a replica's upload would create, if it has already arrived by another way
+    /// and exists under the head that was `read`.
     pub(crate) async fn twin_of_upload(
         &self,
         (set, key): (SetIndex, &Key),

@@ -26,8 +26,8 @@ use crate::version::VersionName;
 pub const ATTEMPTS: u32 = 64;
 
 impl WritableKey {
-    /// Changes what is said of the key's object, or of that version of it, whose name it answers where versions
-    /// are kept.
+    /// Changes the metadata of the key's current object, or of the named version. Returns the
+    /// version's name if the key keeps versions.
     pub(crate) async fn update_version(
         &self,
         key: &Key,
@@ -41,7 +41,8 @@ impl WritableKey {
         .await
     }
 
-    /// As [`Self::update_version`], while the version has the record of that operation. Otherwise it fails as a condition does.
+    /// As [`Self::update_version`], if the version still has the record of `operation`. Otherwise
+    /// it fails like a precondition.
     pub async fn update_version_from(
         &self,
         key: &Key,
@@ -105,7 +106,7 @@ impl WritableKey {
                 });
             }
             let shown = (keeps_versions || version.record.lineage().is_some()).then_some(marker);
-            // Where the version stands: its archive, or the key of which it is the head.
+            // The key that stores the version: its version key, or the object's key if it is the head.
             let (at, before) = match &version.archived {
                 Some(archived) => (version.key(key.clone()), archived),
                 None => (key.clone(), &head),
@@ -127,7 +128,7 @@ impl WritableKey {
             }
             let copy = version.copy.clone();
             let copy = match self.travelling(&at, copy, &mut fields).await {
-                // Its bytes go soon after it was overwritten or updated.
+                // Its payload is freed soon after an overwrite or update.
                 Err(Error::Unreadable { .. }) if unread != Some(record.operation()) => {
                     unread = Some(record.operation());
                     continue;
@@ -136,12 +137,12 @@ impl WritableKey {
             };
             let may_move_copies = copy.is_some() && !has_moved_copies;
             let write = match is_marker {
-                // No condition holds of a marker.
+                // A delete marker satisfies no condition, so its write is bound to the slot.
                 true => Write::shared(at, Record::encode(&fields), before),
                 false => Write::restated(at, record, Record::encode(&fields), before, copy),
             };
             match self.registers().write_key(place.set, write).await {
-                // It was overwritten or updated, or the version has moved to its archive.
+                // The version was overwritten or updated, or has moved to its version key.
                 Err(Error::PreconditionFailed | Error::NoSuchKey) => {
                     Box::pin(turn.wait_after_loss(&head)).await?;
                 }
@@ -183,8 +184,8 @@ impl WritableKey {
         Ok(())
     }
 
-    /// A payload that travels with its record travels again, as a payload of its own: the copies of
-    /// the former one go with the former record.
+    /// A co-staged payload is sent again with the new record, as a new payload: the copies of the
+    /// former one are freed with the former record.
     pub(super) async fn travelling(
         &self,
         key: &Key,

@@ -65,7 +65,7 @@ fn entry_bytes(key: &Key) -> u64 {
 
 #[derive(Clone, Copy)]
 struct LossCandidate {
-    /// The record, and the map under which it was found so first.
+    /// The record, and the map under which it was first found without enough shards.
     what: SuspectedLoss,
     since: Moment,
 }
@@ -74,7 +74,7 @@ struct LossCandidate {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum RemainingShards {
     Enough,
-    /// Enough only with shards that were found to be wrong.
+    /// Enough only if shards that failed verification are counted.
     InDoubt,
     TooFew,
 }
@@ -114,8 +114,8 @@ impl LossCandidates {
 }
 
 impl Repair {
-    /// Finds out whether the newest record of the key is lost, and does what follows from it. Returns whether
-    /// another record is the newest one now, or this one is decided.
+    /// Checks whether the newest record of the key is lost, and acts on that. Returns whether
+    /// another record is the newest now, or this one is decided.
     pub(crate) fn consider_loss<'a>(
         &'a self,
         set: SetIndex,
@@ -195,8 +195,8 @@ impl Repair {
         if needed { self.membership().renew_map(set).await } else { Ok(()) }
     }
 
-    /// The newest record of the key that is decided, or else may be, and whether it is decided, as
-    /// every member tells with the present map; `None` where one does not answer.
+    /// The newest record of the key that is decided, or else may be, and whether it is decided.
+    /// Every member must reply under the current map; otherwise `None`.
     async fn newest(&self, set: SetIndex, key: &Key) -> Option<NewestRecord> {
         let map = self.sets().map(set);
         let mut reading = QuorumRead::new(self.sets().quorums(set), self.sets().voting_drives(set));
@@ -206,7 +206,7 @@ impl Repair {
         NewestRecord::of(&reading, DriveSet::all(map.drive_count()), map.epoch)
     }
 
-    /// What all drives together have of the record's payloads; `None` where one does not say.
+    /// Whether all drives together have enough shards of the record's payloads; `None` if a drive does not answer.
     async fn left_of(&self, set: SetIndex, key: &Key, record: &Record) -> Option<RemainingShards> {
         if record.kind() != Kind::Data {
             return Some(RemainingShards::Enough);
@@ -222,7 +222,7 @@ impl Repair {
     }
 
     async fn left_of_payloads(&self, set: SetIndex, layouts: &[Layout]) -> Option<RemainingShards> {
-        // What lies on another set is that one's to miss.
+        // A payload on another set is checked by that set.
         let here = layouts.iter().filter(|layout| layout.set == set.0).cloned().collect::<Vec<_>>();
         let short = self.short_of(set, here, |layouts| {
             let payloads = layouts.iter().map(|layout| layout.payload).collect();
@@ -239,8 +239,8 @@ impl Repair {
         Some(left)
     }
 
-    /// Those of `layouts` of which fewer than k drives say that they have a shard, asked by `question`; `None`
-    /// where a drive does not answer.
+    /// The `layouts` for which fewer than k drives report a shard in reply to `question`; `None` if
+    /// a drive does not answer.
     async fn short_of(
         &self,
         set: SetIndex,
@@ -257,7 +257,7 @@ impl Repair {
         while let Some((drive, reply)) = replies.next().await {
             match reply {
                 Reply::Holds(holds) => census.take(drive, &holds),
-                // Whatever comes of reading it: it is there.
+                // The shard exists, whether or not it can be read.
                 Reply::Run(_)
                 | Reply::Small(_)
                 | Reply::Failed(DriveError::Corrupt { .. } | DriveError::Io { .. }) => {
@@ -270,7 +270,7 @@ impl Repair {
         census.short(drives)
     }
 
-    /// Has the record followed by one that says that it is lost, if it still is the head. A
+    /// Decides a record that marks the version as lost, if its record is still the head. A
     /// transitioned version loses only its restored copy.
     async fn decide_lost(&self, set: SetIndex, key: &Key, newest: NewestRecord) -> Result<()> {
         let (slot, record) = newest.head.clone();
@@ -297,8 +297,8 @@ impl Repair {
         self.registers().write_after(set, key, lost, newest.found(), wish).await
     }
 
-    /// Rebuilds what was lost, if enough of it has turned up, and has it decided that it is there. Returns
-    /// whether it is.
+    /// Rebuilds a lost version if enough shards have returned, and decides a record that clears the
+    /// mark. Returns whether the version is restored.
     pub(crate) fn take_back<'a>(
         &'a self,
         set: SetIndex,
@@ -330,7 +330,7 @@ impl Repair {
         })
     }
 
-    /// The record as it is read: one that is lost is no obstacle where enough of it has turned up.
+    /// The record to read from. A lost version is readable if enough of its shards have returned.
     pub(crate) async fn readable(
         &self,
         set: SetIndex,
@@ -352,7 +352,7 @@ impl Repair {
         if !is_there {
             return Err(lost);
         }
-        // Settling says so for good.
+        // Settling the key clears the mark permanently.
         let (this, key) = (self.clone(), key.clone());
         self.runtime().spawn(async move {
             if let Err(error) = this.settle_key(set, &key).await {

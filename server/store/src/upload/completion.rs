@@ -28,7 +28,7 @@ use crate::register::slot::Winner;
 use crate::register::write::Write;
 use crate::version::{is_null, must_be_kept};
 
-/// Races against other writers of the object, or of the upload, that are lost before it is given up for now.
+/// How many races against other writers of the object or the upload may be lost before the request fails.
 pub(super) const RACES_MAX: usize = 64;
 
 impl Uploads {
@@ -91,7 +91,7 @@ impl Uploads {
         completed.map_err(|error| error.reported(effect, names.place.set))
     }
 
-    /// Completes an upload from the state that it is in; a conflict where somebody else changes that.
+    /// Completes an upload from its current state. Fails with a conflict if another request changes that state.
     async fn complete_as_it_is(
         &self,
         (home, names): (&WritableKey, &UploadLocation),
@@ -164,10 +164,10 @@ impl Uploads {
         Ok(written)
     }
 
-    /// From "completing" decided to the object visible, the upload completed, and the parts' keys
-    /// cleaned up. Every step may be repeated. Where another write won the slot that the record was
-    /// bound to, it is bound to the next one if `condition` holds there; without a condition nobody
-    /// waits for it, and the upload ends.
+    /// Continues after "completing" is decided: makes the object visible, marks the upload as
+    /// completed, and cleans up the parts' keys. Every step may be repeated. If another write won
+    /// the slot that the record was bound to, it is bound to the next one if `condition` holds
+    /// there. Without a condition no client is waiting, and the upload ends.
     pub async fn finish_completion(
         &self,
         names: &UploadLocation,
@@ -194,7 +194,7 @@ impl Uploads {
             attempts.next().ok_or(Error::Busy)?;
             let head = self.registers().read_key(set, &names.object).await?;
             let (slot, proof) = bound_to(base);
-            // By version: tags may have been set on it since.
+            // Compare version ids, because tagging may have rewritten the record since.
             if head.live().is_some_and(|live| live.version() == record.version()) {
                 // The writer that decided it may have crashed before counting its shards.
                 if !registers.may_acknowledge(set, &names.object, (slot, &record), false).await {
@@ -208,7 +208,7 @@ impl Uploads {
                     return Err(Error::Unreadable { set, short_by: 1 });
                 }
                 let is_null = is_null(&record);
-                // The bucket keeps versions since it was bound: what it follows has to be kept.
+                // Versioning was enabled after the record was bound, so the preceding version has to be kept.
                 let ends_what_is_kept = is_null
                     && names.versioning == Versioning::Enabled
                     && head.head().is_some_and(|(_, head)| must_be_kept(head, false));
@@ -239,7 +239,7 @@ impl Uploads {
                         break slot;
                     }
                     Ok(()) => break slot,
-                    // Somebody else won the slot, or finished this very completion.
+                    // Another write won the slot, or another caller finished this completion.
                     Err(Error::Busy) => continue,
                     Err(error) => return Err(error),
                 }
@@ -250,7 +250,8 @@ impl Uploads {
                     break slot;
                 }
                 Winner::Nobody if head.next_slot(&names.object) < slot => return Err(Error::Busy),
-                // Nobody: its generation is over. The key is not purged while its upload is being completed.
+                // With no winner, the slot's generation has ended. The key is not purged while its
+                // upload is completing.
                 winner @ (Winner::Is(_) | Winner::Nobody) => {
                     let is_untouched = winner == Winner::Nobody && head.slot() <= slot;
                     let Some(condition) =
@@ -291,8 +292,8 @@ impl Uploads {
         Ok(written(&record, slot))
     }
 
-    /// Another write won the slot that the record was bound to: a new one takes its place, for the slot
-    /// after `head`.
+    /// After another write has won the slot that the record was bound to, replaces the record with
+    /// a new one for the slot after `head`.
     async fn retry_completion(
         &self,
         names: &UploadLocation,

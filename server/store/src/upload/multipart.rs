@@ -303,7 +303,7 @@ impl Uploads {
                     State::Completing(record, base) => {
                         match routed.finish_completion(&names, upload, record, base, None).await {
                             Ok(_) => return Err(Error::NoSuchUpload),
-                            // Another write had come between, and so it ended without an object.
+                            // Another write came in between, so the upload ended without an object.
                             Err(Error::NoSuchUpload) => return Ok(()),
                             Err(error) => Err(error),
                         }
@@ -311,7 +311,7 @@ impl Uploads {
                     State::Completed(..) => return Err(Error::NoSuchUpload),
                 };
                 match ended {
-                    // Somebody completes it, or aborted it as well.
+                    // Another request is completing the upload, or has aborted it too.
                     Err(Error::Conflict) => {}
                     Err(error) => return Err(error),
                     Ok(()) => {
@@ -330,13 +330,13 @@ impl Uploads {
         }))
     }
 
-    /// Ends the parts' keys: those whose payloads are in `kept` release them, the others free them.
+    /// Deletes the parts' keys. Payloads in `kept` outlive their keys, and the others are freed.
     pub async fn remove_parts(&self, names: &UploadLocation, kept: &[Layout]) -> Result<()> {
         let kept: BTreeSet<PayloadId> = kept.iter().map(|layout| layout.payload).collect();
         self.end_parts(names, |payload| kept.contains(&payload)).await
     }
 
-    /// As [`Self::remove_parts`], with those kept that `is_kept` says.
+    /// As [`Self::remove_parts`], but keeps the payloads for which `is_kept` is true.
     pub async fn end_parts(
         &self,
         names: &UploadLocation,

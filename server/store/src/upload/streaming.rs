@@ -104,7 +104,7 @@ impl Uploads {
             let mut bytes = Piece { bytes: BytesSource::new(piece), etag };
             let whole = PartOf::Put { start: pieces.intake.taken() - size, reserved: &reserved };
             let putting = self.put_part_of(whole, (&bucket, &key, &id), number, size, &mut bytes);
-            // Both hashes go along with each other.
+            // The part and the whole body are hashed together.
             let (part, ()) = join(putting, hash.reach(pieces.intake.taken())).await;
             parts.push(PartName { number, etag: part?.etag.to_string(), checksums: Vec::new() });
             drop(room);
@@ -232,7 +232,7 @@ mod tests {
     use crate::api::{Body, Condition, Deletion, ObjectInfo, StorageClass};
     use crate::testing::{TestStore, free_orphans, settle_all};
 
-    /// Longer than what travels with a record.
+    /// Too long to be co-staged.
     const PIECE: usize = 20_000;
 
     fn bytes(length: usize) -> Bytes {
@@ -264,7 +264,7 @@ mod tests {
 
     #[test]
     fn pieces_make_one_object_of_any_length() {
-        // Up to more than a record lists.
+        // The longest has more parts than a record can list.
         for length in [0, 1, PIECE - 1, PIECE, PIECE + 1, 3 * PIECE + 9000, 17 * PIECE + 1] {
             let world = TestStore::with_parts(1, 1_700_000_000_000, 1);
             let (store, drives) = (world.store.clone(), world.mailbox.drives.clone());

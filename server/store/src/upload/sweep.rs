@@ -29,7 +29,7 @@ pub struct UploadSweepCounts {
     pub aborted: u64,
     pub completed: u64,
     pub forgotten: u64,
-    /// Those of which only parts were left.
+    /// Uploads of which only parts were left.
     pub orphaned: u64,
 }
 
@@ -64,7 +64,7 @@ impl Uploads {
                 if bucket.is_none() && !scan.is_complete() {
                     continue;
                 }
-                // Of a bucket that is gone nothing has to rest.
+                // Uploads of a deleted bucket need not be idle.
                 let age = if bucket.is_some() { age } else { Duration::ZERO };
                 let sweep = Sweep { uploads: self, set, bucket, incarnation, age, skip_log };
                 sweep.registers(&mut swept).await?;
@@ -102,7 +102,7 @@ impl Sweep<'_> {
             };
             match ended {
                 Ok(ended) => ended.count(swept),
-                // Somebody else is at it.
+                // Another request is changing the upload, or has ended it.
                 Err(Error::Conflict | Error::NoSuchUpload) => {}
                 Err(error) => self.skip_log.add(&self.uploads.registers(), &key, &error).await,
             }
@@ -110,7 +110,7 @@ impl Sweep<'_> {
         Ok(())
     }
 
-    /// Whether parts have come of late: an upload may take for days, unless its bucket is gone.
+    /// Whether parts have arrived recently. An upload may take days, unless its bucket is deleted.
     async fn has_young_parts(&self, names: &UploadLocation) -> Result<bool> {
         if self.bucket.is_none() {
             return Ok(false);
@@ -134,7 +134,7 @@ impl Sweep<'_> {
     /// The names of the upload that `key`, its own or a part's, belongs to.
     fn place_of(&self, key: &Key) -> Option<UploadLocation> {
         let (name, id) = names_in(key.name())?;
-        // Nothing is placed for a bucket that is gone; its keys only end.
+        // Keys of a deleted bucket are only deleted, so they need no placement.
         let place = match self.bucket {
             Some(bucket) => self.uploads.registers().place(bucket, name),
             None => KeyLocation { set: self.set, first_drive: DriveIndex(0) },
@@ -157,7 +157,7 @@ impl Sweep<'_> {
                     .await?
                     .versioning_of(names.object.name());
                 let names = &UploadLocation { versioning, ..names.clone() };
-                // Where another write has come between, nobody waits for this one any more.
+                // No condition: if another write has come in between, no client waits for this one any more.
                 self.uploads.finish_completion(names, upload, record, base, None).await?;
                 Ok(UploadSweepAction::Completed)
             }
@@ -174,8 +174,8 @@ impl Sweep<'_> {
         Ok(UploadSweepAction::Aborted)
     }
 
-    /// The parts go first, where a completion did not come to that: without its register nobody
-    /// would know which of them belong to the object.
+    /// Removes the parts first, if the completion has not done so: only the upload's register shows
+    /// which of them belong to the object.
     async fn forget(
         &self,
         names: &UploadLocation,

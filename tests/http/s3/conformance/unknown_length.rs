@@ -13,7 +13,7 @@ use http::HeaderMap;
 use crate::lock::set_default;
 
 const UNSIGNED: &str = "UNSIGNED-PAYLOAD";
-/// What is gathered before any of it is written.
+/// The number of bytes that the server buffers before it writes any.
 const PIECE: usize = 8 << 20;
 
 /// Sends the head of a request, and these bytes of its body.
@@ -44,7 +44,7 @@ fn uploads(world: &World) -> usize {
     world.ask("GET", "/bucket?uploads", &[], b"").elements("Upload").len()
 }
 
-/// Frees what nothing needs, and answers how many payloads are left on the drives.
+/// Frees unreferenced payloads, and returns how many payloads are left on the drives.
 fn left(world: &World) -> usize {
     world.let_readers_go();
     let store = world.store.clone();
@@ -58,7 +58,7 @@ fn left(world: &World) -> usize {
     payloads(world)
 }
 
-/// What of an answer tells of the object, and not of the moment.
+/// The response headers that describe the object: all but the request id.
 fn comparable_headers(answer: &Response) -> HeaderMap {
     let mut headers = answer.headers.clone();
     headers.remove("x-amz-request-id");
@@ -111,7 +111,7 @@ fn nothing_becomes_visible_before_all_of_it_is_verified() {
     assert_eq!((right.status, right.header("x-amz-checksum-crc32")), (200, &*crc32(&data)));
 }
 
-/// As SDKs send a stream whose checksum comes behind it.
+/// SDKs send a stream with a trailing checksum this way.
 #[test]
 fn an_aws_chunked_upload_may_omit_its_length() {
     let world = world();
@@ -175,7 +175,7 @@ fn a_precondition_is_checked_again_when_the_body_ends() {
     refused(&world.end(pipe), 412, "PreconditionFailed");
 }
 
-/// `curl -T -` before version 8: what was read in search of its hash is part of the object.
+/// `curl -T -` before version 8. The bytes that the server reads to find the signed hash are part of the object.
 #[test]
 fn a_chunked_upload_from_curl_needs_neither_length_nor_payload_hash() {
     let (world, data) = (world(), bytes(200_000));

@@ -28,7 +28,7 @@ fn people() -> Vec<Entry> {
     ]
 }
 
-/// A directory with two people and two groups, whose policies are still to be said.
+/// Configures a directory with two users and two groups, which have no policies yet.
 fn with_directory(world: &World) {
     world.directory.set(people());
     let (account, word) = basalt_iam::providers::ldap::testing::ACCOUNT;
@@ -82,7 +82,7 @@ fn ldap_users_get_their_own_policies_and_those_of_their_groups() {
     attach(&world, ("user", "uid=ann,ou=people,dc=test"), "writeonly")
         .is(400, "XMinioAdminPolicyChangeAlreadyApplied");
     attach(&world, ("user", "nobody"), "readonly").is(404, "XMinioAdminNoSuchUser");
-    // People are not groups, wherever they stand in the directory.
+    // A user's DN is not accepted as a group, wherever it is in the directory.
     attach(&world, ("group", "uid=ann,ou=people,dc=test"), "readonly")
         .is(404, "XMinioAdminNoSuchGroup");
     ask(&world, ROOT, "DELETE", "remove-canned-policy?name=writeonly")
@@ -96,7 +96,7 @@ fn ldap_users_get_their_own_policies_and_those_of_their_groups() {
     .document;
     let expected = json!([{"user": "uid=ann,ou=people,dc=test", "policies": ["writeonly"]}]);
     assert_eq!(response["userMappings"], expected);
-    // Whoever left the directory is named by its whole name still.
+    // A user who has left the directory can still be named by the full DN.
     world.directory.set(Vec::new());
     let body = json!({"policies": ["writeonly"], "user": "uid=ann,ou=people,dc=test"});
     put_sealed(&world, ROOT, ("POST", "idp/ldap/policy/detach"), &body).is_done();
@@ -143,7 +143,7 @@ fn ldap_users_sign_in_at_the_console() {
     assert_eq!(status("GET"), 401);
 }
 
-/// Known classes: a name that is a filter, no password, and the account that looks people up.
+/// Known vulnerability classes: filter injection in the name, an empty password, and the lookup account.
 #[test]
 fn wrong_passwords_filter_injection_and_the_lookup_account_cannot_sign_in() {
     let (world, _) = begin();
@@ -218,7 +218,7 @@ fn ldap_users_can_have_service_accounts() {
 
 const KEY: (&str, &str) = ("key", "secret-of-a-key");
 
-/// Ann may read by her group, and has a key.
+/// Ann has read access through her group, and a service account.
 fn with_key() -> World {
     let (world, _) = begin();
     with_directory(&world);
@@ -254,7 +254,7 @@ fn sessions_follow_the_directory_and_end_with_their_owner() {
     let_a_round_pass(&world);
     assert!(!first.reads(&world, "key"), "she has left her group");
 
-    // What a sign-in learns binds at once, and is followed as well.
+    // The groups found at a sign-in apply to all sessions at once, and the sync still tracks later changes.
     world.directory.set(vec![ann.clone(), staff(her)]);
     let second = sign_in();
     assert!(first.reads(&world, "key") && second.reads(&world, "key"));
@@ -273,7 +273,7 @@ fn sessions_follow_the_directory_and_end_with_their_owner() {
     let_a_round_pass(&world);
     assert!(has_ended(&first) && has_ended(&second));
 
-    // Whoever has her name later gets sessions of its own, and not hers back.
+    // A later user of the same name gets new sessions, and the old ones stay ended.
     world.directory.set(vec![ann, staff(her)]);
     assert!(sign_in().reads(&world, "key") && has_ended(&first));
     world.simulation.run_for(Duration::from_secs(3600));
@@ -389,7 +389,7 @@ fn the_log_warns_of_access_keys_that_an_export_leaves_out() {
     assert!(warns());
 }
 
-/// A user of the store is not whoever has the same name in the directory, and rights of others take a right.
+/// A built-in user is not the LDAP user of the same name, and acting for another user needs a permission.
 #[test]
 fn creating_a_service_account_for_another_ldap_user_needs_permission() {
     let (world, _) = begin();
@@ -414,14 +414,14 @@ fn creating_a_service_account_for_another_ldap_user_needs_permission() {
     for own in ["", "ben", "uid=ben,ou=people,dc=test"] {
         assert_eq!(ben.administer(&world, "PUT", OF_DIRECTORY.1, &key(own)).status, 200, "{own}");
     }
-    // Root is not of the directory, and names that are filters find nobody.
+    // Root is not an LDAP user, and names that contain filter syntax match no user.
     for target in ["", "*", "ann)(uid=*"] {
         put_sealed(&world, ROOT, OF_DIRECTORY, &key(target)).is(404, "XMinioAdminNoSuchUser");
     }
     put_sealed(&world, ROOT, OF_DIRECTORY, &key(dn)).is(400, "XMinioLDAPExpectedLoginName");
 }
 
-/// A key that is bound by a policy gives out none that is not, and comes to no other directory's people.
+/// A service account with a policy creates no unrestricted one, and does not pass to another directory's users.
 #[test]
 fn a_restricted_ldap_service_account_cannot_create_a_less_restricted_one() {
     let (world, _) = begin();

@@ -55,7 +55,7 @@ fn start_restorers(world: &World) {
         let restorer = Restorer::new(&world.store.tiering(), set, Rc::new(|_| Box::pin(async {})));
         let (mut restorer, clock) = (restorer.with_segments_of(100_000), world.runtime.clone());
         world.runtime.spawn(async move {
-            // It ends when a test takes its set offline.
+            // The loop ends when a test takes the restorer's set offline.
             while restorer.start_due().await.is_ok() {
                 clock.sleep(Duration::from_secs(1)).await;
             }
@@ -170,7 +170,7 @@ fn a_copy_of_any_form_is_healed_serves_reads_and_frees_its_space() {
     }
 }
 
-/// A restored backup meets this once the original has deleted the version.
+/// This happens to a deployment restored from a backup, once the original deployment has deleted the version.
 #[test]
 fn a_restored_copy_outlasts_its_expiry_while_the_tier_lacks_its_data() {
     let (world, body) = (world(), bytes(50_000));

@@ -76,7 +76,7 @@ pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
     Ok(Verdict::of(true))
 }
 
-/// Figures by their rows.
+/// The label and the value of each row.
 type Figures = Vec<(&'static str, f64)>;
 
 /// Starts the old pool and writes the objects. Also returns the rate of those PUTs.
@@ -123,7 +123,7 @@ fn measure_alone(
     Ok(figures)
 }
 
-/// The same beside a client, with a part of the objects, because the move is slower then.
+/// Measures a move beside a client. It uses only some of the objects, because the move is slower then.
 fn measure_with_client(
     options: &Options,
     folder: &Path,
@@ -204,7 +204,7 @@ fn add_new_pool(nodes: &mut Deployment, folder: &Path, method: Method) -> Result
     nodes.resume(LIMIT)
 }
 
-/// Has the data moved. Returns the seconds from the move of the first keys until the old pool is removed.
+/// Runs the move. Returns the seconds from the move of the first keys until the old pool is removed.
 fn time_move(fleet: &Fleet, method: Method) -> Result<f64> {
     let first = &fleet.launches[0];
     if let Method::Decommission = method {

@@ -65,7 +65,7 @@ fn run_cycles(launch: &Launch, field: &Field<'_>, seed: u64, cycles: u32) -> Res
     make_bucket(launch, BUCKET)?;
     for cycle in 1..=cycles {
         kill_under_load(field, &mut server, (seed, cycle), &mut random, || Ok(()))?;
-        // Now and then once more, in the midst of its recovery.
+        // Sometimes the server is killed again, during its recovery.
         if random.one_in(4) {
             server = launch.start()?;
             thread::sleep(Duration::from_millis(random.below(300)));

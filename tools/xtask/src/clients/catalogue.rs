@@ -9,7 +9,7 @@ use super::{aws, mc, rclone, restic, s3cmd, s5cmd};
 
 pub(crate) struct Client {
     pub(crate) name: &'static str,
-    /// Installed in a minute, so it is part of the short form.
+    /// Whether it installs within a minute, and is therefore part of the short run.
     pub(crate) short: bool,
     pub(crate) origin: Origin,
     pub(crate) work: Work,
@@ -139,7 +139,7 @@ static CLIENTS: [Client; 34] = [
     library("iceberg-clickhouse", true, ICEBERG_CLICKHOUSE),
 ];
 
-/// Those of the form that was asked for, or those named.
+/// The clients named in `only`, or else those of the short or the full run.
 pub(crate) fn chosen(only: &[String], short: bool) -> Result<Vec<&'static Client>> {
     let names: Vec<&str> = CLIENTS.iter().map(|client| client.name).collect();
     let unknown = only.iter().find(|name| !names.contains(&name.as_str()));

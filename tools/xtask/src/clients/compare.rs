@@ -11,7 +11,7 @@ use super::minio;
 use crate::verdict::Verdict;
 use crate::{command, server};
 
-/// A comparison that takes longer hangs. In a test run it shares the CPUs with other steps.
+/// A comparison that takes longer counts as hung. In a test run it shares the CPUs with other steps.
 const START_LIMIT: Duration = Duration::from_secs(10 * 60);
 const SEED_LIMIT: Duration = Duration::from_secs(60);
 // Where `install.sh` puts the programs, below `target/toolchains`.
@@ -28,7 +28,7 @@ pub(crate) enum Store {
 }
 
 impl Store {
-    /// Basalt's is the server under test.
+    /// The store's program. Basalt uses the server under test instead.
     fn program(self) -> Option<PathBuf> {
         match self {
             Self::Basalt => None,
@@ -59,7 +59,7 @@ fn toolchain(program: &str) -> PathBuf {
     command::repository().join("target/toolchains").join(program)
 }
 
-/// No store in `only` stands for all.
+/// An empty `only` selects all stores.
 fn selected(only: &[Store]) -> &[Store] {
     if only.is_empty() { Store::value_variants() } else { only }
 }

@@ -22,7 +22,7 @@ use crate::runtime::reactor::{Interest, Token};
 use crate::runtime::uring::NO_MEMORY_PAUSE;
 
 const EVENTS_PER_CALL: usize = 256;
-/// Its lower half is no descriptor.
+/// The doorbell's token. Its lower half is not a valid descriptor.
 const DOORBELL: mio::Token = mio::Token(usize::MAX);
 
 pub(in crate::runtime::reactor) struct EpollPoller {

@@ -112,7 +112,7 @@ fn parse_time(text: &str) -> std::result::Result<u64, &'static str> {
 }
 
 impl Properties {
-    /// The members of a request, under the names that `names` gives them.
+    /// The request's JSON body, with the member names in `names`.
     fn body(&self, names: [&str; 5]) -> Result<Value> {
         let policy = self.policy.as_deref().map(|file| read_document(Some(file), &POLICY));
         let policy = policy.transpose()?;

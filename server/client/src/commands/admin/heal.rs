@@ -13,7 +13,7 @@ use crate::remote::{Remote, admin};
 use crate::session::Session;
 use crate::units::{readable_duration, size};
 
-/// After a response without items.
+/// The delay after a response without items.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Args, Debug)]

@@ -1,8 +1,8 @@
-//! What is open to anonymous requests below a prefix.
+//! Determines the anonymous access below a prefix.
 //!
-//! Basalt's policy evaluator answers that. For a store that cannot, the client reads the policy, and
-//! errs towards "open": it ignores denials, and calls nothing private that has a policy, or that
-//! answers a read without a signature.
+//! Basalt's policy evaluator reports it. For other stores, the client reads the policy and errs towards
+//! "open": it ignores denials, and never reports a bucket as private if it has a policy or answers an
+//! unsigned read.
 
 use serde::Deserialize;
 use serde_json::Value;
@@ -32,7 +32,7 @@ pub(super) struct Exposure {
     pub(super) is_open_otherwise: bool,
 }
 
-/// What one resource of one statement may allow.
+/// The access that one statement may allow on one resource.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Grant {
@@ -52,7 +52,7 @@ impl Grant {
         access == Access::default() || self.reads && !access.reads || self.writes && !access.writes
     }
 
-    /// What anyone may do with the objects, without a condition.
+    /// The unconditional anonymous access to the objects.
     pub(super) fn access(&self) -> Access {
         let allows = |action| {
             let mut patterns = self.actions.iter().map(|it| WildMatch::new_case_insensitive(it));
@@ -71,7 +71,7 @@ impl Exposure {
         Self::at(path, path.key().strip_suffix('*').unwrap_or(path.key()))
     }
 
-    /// For another prefix in the bucket of `path`.
+    /// As [`Self::of`], for another prefix in the bucket of `path`.
     pub(super) fn at(path: &RemotePath, prefix: &str) -> Result<Self> {
         let answer =
             match path.remote.json(&path.bucket_call("GET", "policy").query(QUESTION, prefix)) {
@@ -115,7 +115,8 @@ impl Exposure {
     }
 }
 
-/// A store may have an anonymous identity, or ACLs. Only a reader learns that a key does not exist.
+/// Probes without a signature, because a store may have an anonymous identity or ACLs. Only a client with
+/// read access gets `NoSuchKey`.
 fn admits_readers(path: &RemotePath, prefix: &str) -> Result<bool> {
     let read = Call::new("GET", path.bucket(), &format!("{prefix}{:016x}", fastrand::u64(..)));
     let list = Call::new("GET", path.bucket(), "").query("list-type", 2).query("max-keys", 1);
@@ -135,7 +136,7 @@ pub(super) fn fixed_head(pattern: &str) -> &str {
 }
 
 fn possible_grants(statement: &Value, bucket: &str, prefix: &str) -> Vec<Grant> {
-    // A `NotAction` or `NotResource` may leave anything.
+    // With a `NotAction` or `NotResource`, the statement may allow anything.
     let or_all =
         |name: &str| Some(statement[name].texts()).filter(|it| !it.is_empty()).unwrap_or(vec!["*"]);
     let is_conditional = statement["Condition"].as_object().is_some_and(|it| !it.is_empty())

@@ -42,7 +42,7 @@ impl Access {
 }
 
 pub(super) struct Policy {
-    /// Without its statements.
+    /// The document without its statements.
     document: Value,
     statements: Vec<Value>,
 }
@@ -98,7 +98,7 @@ impl Policy {
         &self.statements
     }
 
-    /// The patterns of objects whose statements need those on the bucket to stay.
+    /// The public object patterns. Their statements depend on the bucket's statements, which must therefore stay.
     fn public_resources(&self) -> BTreeMap<String, Access> {
         let mut resources = BTreeMap::<String, Access>::new();
         for statement in self.statements.iter().filter(|it| is_unconditional(it)) {

@@ -13,10 +13,10 @@ use crate::session::Session;
 
 /// Some programs take `+COMMAND`, or read further arguments from `@FILE`.
 const FLAG_MARKS: [char; 3] = ['-', '+', '@'];
-/// They run the argument after `-c`.
+/// Programs that run the argument after `-c`.
 const SHELLS: [&str; 10] =
     ["ash", "bash", "csh", "dash", "fish", "flock", "ksh", "sh", "tcsh", "zsh"];
-/// They give all their arguments to a shell.
+/// Programs that pass all their arguments to a shell.
 const SHELL_CALLERS: [&str; 7] = ["eval", "parallel", "runuser", "script", "ssh", "su", "watch"];
 
 #[derive(Clone, Debug)]

@@ -15,7 +15,7 @@ use crate::output::{Field, without_empty};
 
 const LARGER: &str = "ObjectSizeGreaterThan";
 const SMALLER: &str = "ObjectSizeLessThan";
-/// What Go writes for a date that is not set.
+/// Go's encoding of a date that is not set.
 const NO_DATE: &str = "0001-01-01T00:00:00Z";
 
 const TAG: Shape = Object(&[("Key", Text), ("Value", Text)]);
@@ -53,7 +53,7 @@ const RULE: Shape = Object(&[
 ]);
 const DOCUMENT: Shape = Object(&[("Rules", List(&RULE))]);
 
-/// From standard input.
+/// Reads the rules from standard input.
 pub(super) fn read_rules() -> Result<Vec<Value>> {
     let document = read_document(None, &DOCUMENT)?;
     if document["Rules"].items().is_empty() {
@@ -150,7 +150,7 @@ fn says_something(value: &Value) -> bool {
     *value != 0 && *value != false
 }
 
-/// What narrows `sent`, and is missing or different in `stored`.
+/// The conditions of `sent` that are missing or different in `stored`.
 pub(super) fn dropped_conditions(sent: &Value, stored: &Value) -> Vec<String> {
     const KEPT_VERSIONS: &str = "NewerNoncurrentVersions";
     // XML has only text.

@@ -13,10 +13,10 @@ use crate::listing::Listing;
 use crate::location::{Location, RemotePath};
 use crate::transfer::Job;
 
-/// It learns of jobs and of the target's other entries in the order of their names.
+/// The jobs that wait for a removal. Jobs and the target's other entries must be added in name order.
 #[derive(Default)]
 pub(super) struct Blocked {
-    /// By their names.
+    /// The blocked jobs, by name.
     jobs: BTreeMap<String, Job>,
     /// The rest of a store's listing may have entries below these.
     undecided: Vec<Job>,
@@ -46,14 +46,14 @@ impl Blocked {
         free
     }
 
-    /// For an entry that only the target has.
+    /// Records an entry that only the target has.
     pub(super) fn note_extra(&mut self, name: &str) {
         self.extra.note(name);
         let above = self.undecided.extract_if(.., |job| is_below(name, &job.name));
         self.jobs.extend(above.map(|job| (job.name.clone(), job)));
     }
 
-    /// For the end of the listings.
+    /// Returns the remaining unblocked jobs, once the listings have ended.
     pub(super) fn take_free(&mut self) -> Vec<Job> {
         std::mem::take(&mut self.undecided)
     }
@@ -69,7 +69,7 @@ impl Blocked {
             || name.match_indices('/').any(|(at, _)| self.jobs.contains_key(&name[..at]))
     }
 
-    /// For the time after the removal of the files. It removes the directories that they leave.
+    /// Returns the blocked jobs once the files are removed, and removes the directories that those leave behind.
     pub(super) fn release(self) -> impl Iterator<Item = Job> {
         // The copy reports what is still in its way.
         self.jobs.into_values().inspect(|job| match job.target_path().as_folder() {

@@ -41,8 +41,8 @@ impl Extra {
         self.has_copies = true;
     }
 
-    /// For a name of the source that the target does not list. A store may drop its empty segments,
-    /// and a file system may ignore its case.
+    /// Keeps other spellings of a source name that the target does not list. A store may drop empty segments,
+    /// and a file system may ignore case.
     pub(super) fn keep_other_spellings(&mut self, target: &Location, name: &str) {
         self.kept_names.extend(plain_spelling(name));
         if let Location::Local(path) = target.join(name) {
@@ -50,7 +50,7 @@ impl Extra {
         }
     }
 
-    /// For a folder that could not be listed.
+    /// Keeps the entries of a folder that could not be listed.
     pub(super) fn keep_folder(&mut self, name: &str) {
         self.kept_folders.push(format!("{}/", name.trim_end_matches('/')));
     }
@@ -121,7 +121,7 @@ fn listed(listing: &mut std::iter::Peekable<Entries>, name: &str) -> Result<Opti
     Ok(None)
 }
 
-/// For most stores, the comparison has shown that already.
+/// Whether the source lacks `file`. For most stores, the comparison has already shown that.
 fn is_absent(file: &Location) -> Result<bool> {
     let Location::Local(path) = file else {
         return Ok(!(file.is_in_tree_store() && is_hidden_by_directory(file)?));

@@ -4,7 +4,7 @@ use super::*;
 
 const OURS: DeploymentId = DeploymentId(7);
 
-/// What drives know of (founded, formed).
+/// The set counts that drives record: (founded, formed).
 type Known = (u16, u16);
 
 pub(super) fn drive(set: u16, position: u8, (founded, formed): Known) -> Identity {
@@ -50,7 +50,7 @@ fn refused(found: &[Vec<LocationContents>]) -> LayoutMismatch {
     plan(found, counter()).expect_err("it has to be refused")
 }
 
-/// The steps are to leave these drives alone, and to say why.
+/// Whether the steps refuse all these drives.
 fn are_refused(steps: &[Step]) -> bool {
     steps.iter().all(|step| matches!(step, Step::Refuse(_)))
 }
@@ -234,7 +234,7 @@ fn pools_in_another_order_are_refused() {
     assert_eq!(refused(&[blank(), formed(0, (1, 1))]), LayoutMismatch::OtherOrder { set, found });
 }
 
-/// As when more nodes are named in an argument that was there, in place of one more argument.
+/// As when nodes are added to an existing argument, instead of in a new argument.
 #[test]
 fn sets_are_not_added_if_drives_would_change_position() {
     let mut spread = formed(0, (1, 1));
@@ -269,7 +269,7 @@ fn decided(found: [Vec<LocationContents>; 2], here: u16) -> Decision {
 
 #[test]
 fn the_first_node_formats_a_pool_once_the_pools_nodes_have_answered() {
-    // One of the others may be away.
+    // One drive of the existing set may be offline.
     let there = || {
         let mut there = formed(0, (1, 1));
         there[3] = LocationContents::Unreached;
@@ -300,7 +300,7 @@ fn a_set_counts_as_new_only_after_a_read_quorum_of_earlier_sets_has_reported() {
         nodes: [0, 2, 3].map(NodeIndex).to_vec(),
     };
     assert_eq!(decided([one, blank()], 0), Decision::Wait(waiting));
-    // One that was replaced shows nothing.
+    // A replaced drive does not count.
     let mut newer = drive(0, 1, (1, 1));
     newer.map.epoch = Epoch(2);
     newer.map.drives[0].drive = DriveId(50);

@@ -73,7 +73,7 @@ fn frames() {
             let total: u64 = arrived.segments().iter().map(|length| length.bytes()).sum();
             assert_eq!(total, payload_bytes as u64);
             if let Ok(asked) = arrived.open(buffers(arrived.segments())) {
-                // What was understood can be said again.
+                // Requests that were parsed can be encoded again.
                 pack_requests(VERSION, asked.ticket, asked.set, asked.requests);
             }
         }

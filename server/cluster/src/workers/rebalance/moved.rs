@@ -20,11 +20,11 @@ pub struct RebalanceTotals {
     /// The id of the latest decommission. Counting restarts with each.
     pub decommission: u32,
     pub began_ms: u64,
-    /// Of moves that have ended.
+    /// The keys of moves that have ended.
     pub keys: u64,
     /// Every pass recounts them.
     pub keys_of_open_move: u64,
-    /// Of payload that the set has given up.
+    /// The bytes of payload that the set has released.
     pub bytes: u64,
     /// Keys whose metadata the latest pass could not move.
     pub failed_logs: u64,
@@ -39,7 +39,7 @@ pub struct RebalanceTotals {
     pub advanced_ms: u64,
     /// What holds up some or all of the work, with its remedy.
     pub obstacle: Option<String>,
-    /// What the walk that is under way will still take, about.
+    /// The estimated remaining time of the current scan.
     pub left_ms: u64,
     /// The number of the assignment under which nothing was left to do, at `ended_ms`.
     pub at_rest: Option<u32>,

@@ -21,7 +21,8 @@ impl RecentReleases {
         self.0.iter().filter(|(at, _)| now.since(*at) < KEPT_MAX).map(|(_, bytes)| bytes).sum()
     }
 
-    /// Of the bytes `held` by the drives. It exceeds the `expected` ones only by what cannot have been released.
+    /// How many of the bytes `held` by the drives have yet to move. The result exceeds the
+    /// `expected` bytes only by those that cannot have been released.
     pub(super) fn still_to_move(&self, held: u64, expected: Option<u64>, now: Moment) -> u64 {
         held.min(expected.unwrap_or(held)).max(held.saturating_sub(self.bytes(now)))
     }

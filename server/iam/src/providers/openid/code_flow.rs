@@ -18,29 +18,29 @@ use super::issuer::Issuer;
 use super::{PresentedToken, Provider, Verifier, tenant};
 use crate::providers::{Error, FederatedUser};
 
-/// Of five bits each.
+/// The length of a random value, in characters of five bits each.
 const RANDOM_CHARACTERS: usize = 52;
 
 /// This server's OAuth client settings for a provider.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Client {
-    /// Browsers may sign in by it.
+    /// Whether browsers may sign in through this provider.
     pub is_offered: bool,
-    /// What they are shown as the provider's name.
+    /// The provider's name as browsers show it.
     pub title: String,
-    /// Where they come back, if the operator says so.
+    /// The callback URL, if the operator has configured one.
     pub redirect_uri: Option<String>,
-    /// Else they come back to the host that they asked, whatever the server's public address is.
+    /// Without a `redirect_uri`, browsers return to the host that they requested, not to the server's public address.
     pub follows_host: bool,
     pub secret: Option<Secret>,
-    /// Separated by blanks.
+    /// Separated by spaces.
     pub(super) scopes: String,
 }
 
 /// A sign-in in progress. It leaves the server only in encrypted form.
 #[derive(Serialize, Deserialize)]
 pub struct Attempt {
-    /// Its fingerprint.
+    /// The provider's fingerprint.
     provider: String,
     redirect_uri: String,
     state: String,
@@ -53,7 +53,7 @@ pub struct Attempt {
 #[derive(Clone, Copy)]
 pub struct CallbackParameters<'a> {
     pub code: &'a str,
-    /// Which provider that was (RFC 9207).
+    /// The provider that has sent the callback (RFC 9207).
     pub issuer: Option<&'a str>,
 }
 
@@ -111,7 +111,7 @@ impl Verifier {
         now_ms: u64,
     ) -> Result<(FederatedUser, u64), Error> {
         let issuer = self.issuers.get(&provider.config_url).await.map_err(Error::Unanswered)?;
-        // One provider is not shown the code of another.
+        // One provider's authorization code is never sent to another provider.
         if brought.issuer.map_or(issuer.names_itself, |name| !tenant::covers(&issuer.name, name)) {
             let text = "the response is not from the expected identity provider";
             return Err(Error::Refused(text.to_owned()));
@@ -137,7 +137,7 @@ impl Verifier {
     }
 }
 
-/// The form that asks for the tokens of a code, and the header by which the client proves itself.
+/// The form that exchanges a code for tokens, and the header that authenticates the client.
 fn redemption(
     provider: &Provider,
     issuer: &Issuer,

@@ -30,11 +30,11 @@ const GOOD_FOR: Duration = Duration::from_secs(15 * 60);
 const USABLE_FOR: Duration = Duration::from_secs(24 * 3600);
 /// For this long after a failed refresh, sign-ins use the cached keys without waiting for the next refresh.
 const DOWN_FOR: Duration = Duration::from_secs(60);
-/// For a token that no key has signed, new ones are fetched where the last ones are older.
+/// A token that no cached key has signed triggers a refresh if the keys are older than this.
 const RENEWED_AFTER: Duration = Duration::from_secs(30);
-/// After a failure it is asked again.
+/// The delay before a failed refresh is retried.
 const ASKED_AGAIN_AFTER: Duration = Duration::from_secs(5);
-/// Without progress.
+/// The limit on the time without progress.
 const TIMEOUT: Duration = Duration::from_secs(10);
 const DOCUMENT_BYTES_MAX: usize = 1 << 20;
 
@@ -45,11 +45,11 @@ pub(super) struct Issuer {
     pub(super) name: String,
     pub(super) keys: Vec<Key>,
     userinfo: Option<Uri>,
-    /// Where browsers sign in, or why nowhere: providers for machines have no such place.
+    /// The authorization endpoint, or why there is none: providers for machines have no browser sign-in.
     pub(super) authorization: Result<Uri, String>,
-    /// Where codes are redeemed, likewise.
+    /// The token endpoint, or why there is none.
     tokens: Result<Uri, String>,
-    /// It takes a client's secret there, and not in a header.
+    /// Whether the token endpoint takes the client secret in the form, and not in a header.
     pub(super) takes_secret_in_form: bool,
     /// The issuer sends its name with each authorization code.
     pub(super) names_itself: bool,

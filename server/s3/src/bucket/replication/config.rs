@@ -16,7 +16,7 @@ use super::responses::ResponseState;
 use crate::error::{Code, S3Error};
 use crate::protocol::request::Request;
 
-/// With it a target is asked whether it keeps versions: the incarnation of the bucket that is to be replicated.
+/// Sent with the request that checks a target's versioning. It holds the incarnation of the source bucket.
 pub const SOURCE: HeaderName = HeaderName::from_static("x-basalt-replication-source");
 
 /// In a site's request, how often its bucket has been deleted and created again.
@@ -29,7 +29,7 @@ pub fn name_of(bucket: &str, target: TargetId) -> String {
     format!("{bucket}/{target}")
 }
 
-/// The removal of a bucket waits for those of its versions so often, and so long each time.
+/// How often, and at which interval, the deletion of a bucket polls for its pending version deletes.
 const LOOKS: u32 = 50;
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
@@ -158,7 +158,7 @@ impl ReplicationConfig {
         }
     }
 
-    /// Also one that has ended.
+    /// This site's membership in a site group, even if it has ended.
     pub async fn membership(&self) -> Result<Option<Membership>, S3Error> {
         Ok(self.identities.read(Membership::OWN).await?)
     }

@@ -38,7 +38,7 @@ impl Scope {
     pub fn day(&self) -> &str {
         &self.timestamp[..8]
     }
-    /// What the signing key of `access_key` is kept by. Nothing but that can hold a slash.
+    /// The cache key for the signing key of `access_key`. Only the access key can contain a slash.
     fn key_name(&self, access_key: &str) -> String {
         [self.day(), &self.region, self.service, access_key].join("/")
     }
@@ -197,7 +197,7 @@ fn canonical_query(query: &Query, out: &mut Vec<u8>) {
     }
 }
 
-/// Values are trimmed, runs of blanks inside become one, and repeated headers are joined.
+/// Values are trimmed, inner runs of white space become one space, and repeated headers are joined.
 fn canonical_header(name: &str, headers: &HeaderMap, out: &mut Vec<u8>) {
     out.extend_from_slice(name.as_bytes());
     out.push(b':');

@@ -108,7 +108,7 @@ impl KeyReplication<'_> {
         self.set_state(call, state_of(info))
     }
 
-    /// Says all of a version but its bytes.
+    /// Adds the headers that describe a version, which is everything except its data.
     pub(super) fn describe(
         &self,
         call: &mut RemoteCall,
@@ -154,7 +154,7 @@ impl KeyReplication<'_> {
         self.set_state(call, SourceState { expired_retention, ..state_of(info) })
     }
 
-    /// Gives a version that is there, as its `head` shows it, the present tags and protection.
+    /// Updates the tags, retention and legal hold of an existing replica. `head` is the response to its HEAD.
     pub(super) async fn amend(
         &self,
         id: &str,
@@ -186,7 +186,7 @@ impl KeyReplication<'_> {
         Ok(is_from_basalt(head) || !is_from_minio(head) && self.target_merges().await?)
     }
 
-    /// Its retention, unless that is over.
+    /// The version's retention, unless it has expired.
     pub(super) fn binding(&self, info: &ObjectInfo) -> Option<Retention> {
         let now_ms = self.store.runtime().confirmed_wall().0;
         info.protection.retention.filter(|retention| now_ms < retention.until_ms)

@@ -47,7 +47,7 @@ pub(super) enum Entry {
 }
 
 impl Entry {
-    /// Where the next page begins if this is the last of one.
+    /// Where the next page begins if this entry is the last of its page.
     pub(super) fn position(&self) -> VersionsFrom {
         match self {
             Self::Group(prefix) => VersionsFrom::Prefix(prefix.name_bytes()),
@@ -59,7 +59,7 @@ impl Entry {
             // before the next page.
             Self::Version { key, slot, record, .. } => {
                 let name = match record.lineage() {
-                    // There is no other one.
+                    // The key has no other version.
                     None => VersionName::Null,
                     Some(_) => VersionName::Id { slot: *slot, version: record.version() },
                 };
@@ -92,13 +92,13 @@ pub(super) struct Walk {
     expected: usize,
     delimiter: Option<Bytes>,
     heads: Range,
-    /// Heads of which the versions are still to come.
+    /// Heads whose versions are not listed yet.
     batch: VecDeque<ConfirmedEntry>,
     /// The existing versions that heads in the batch name as current, by archive key.
     named: BTreeMap<Key, Record>,
-    /// The archives of the keys in the batch.
+    /// The version keys of the keys in the batch.
     archives: Option<Archives>,
-    /// Behind which the archives of the next batch begin.
+    /// The position after which the version keys of the next batch begin.
     passed: Option<ListAfter>,
     open: Option<OpenKey>,
     indexed: Option<IndexedKey>,
@@ -109,14 +109,14 @@ pub(super) struct Walk {
 /// A peekable iterator over archive keys.
 struct Archives {
     range: Range,
-    /// Its object and its generation, too.
+    /// The next version, with its object key and generation.
     next: Option<(Key, u32, VersionSelector, Slot, Record)>,
 }
 
 /// The key whose versions are being listed.
 struct OpenKey {
     key: Key,
-    /// The version that is at the head, or removed: its archive says nothing.
+    /// The version that is the head, or was removed. Its version key is ignored.
     passed_over: VersionSelector,
     latest: Option<VersionSelector>,
     /// Only older versions are listed: older than the listed head, or than the start of the page.
@@ -187,7 +187,7 @@ impl Walk {
         Ok(walk)
     }
 
-    /// The versions of one key that `set` has a seal of, where its log goes on.
+    /// The versions of a key with a forwarding record on `set`, read from the set where its log continues.
     pub(super) async fn of_key(
         lister: &Lister,
         set: SetIndex,
@@ -280,7 +280,7 @@ impl Walk {
         Ok(self.ready.pop_front())
     }
 
-    /// Goes on until there is an entry, or nothing more.
+    /// Continues until there is an entry or the scan has ended.
     async fn fill(&mut self, lister: &Lister) -> Result<()> {
         while self.ready.is_empty() {
             if self.indexed.is_some() {
@@ -316,7 +316,7 @@ impl Walk {
         Ok(())
     }
 
-    /// The next page of heads; then the archives of its keys are to be read.
+    /// Fetches the next page of heads, and prepares the scan of their version keys.
     async fn take_batch(&mut self, lister: &Lister) -> Result<bool> {
         let registers = &lister.registers();
         self.heads.expect(self.expected);
@@ -346,7 +346,7 @@ impl Walk {
         self.named = registers.named_versions(self.set, named).await;
         let range = || {
             let range = Range::from(self.set, in_archives(&self.prefix), after);
-            // Archives may have moved since their heads were listed.
+            // Version keys may have moved since their heads were listed.
             let range = range.with_markers().with_forwarded_of(&self.heads);
             let range = range.grouped_by(self.delimiter.clone()).in_pages_of(self.page_keys + 2);
             let mut range = range.skipping_failures(self.skip_log.as_ref()).starting_small();
@@ -407,7 +407,7 @@ impl Walk {
         });
     }
 
-    /// Takes the next archive of the open key, or closes it.
+    /// Takes the next version key of the open key, or closes that key.
     async fn take_archive(&mut self, lister: &Lister) -> Result<()> {
         let open = self.open.as_mut().expect("a key is open");
         let next = match &mut self.archives {
@@ -486,14 +486,14 @@ impl OpenKey {
 
     fn emit_null(&mut self) -> Option<Entry> {
         let (slot, record) = self.null.take()?;
-        // The archive's slots begin with the slot of the object's key.
+        // The slots of a version key begin with the slot of the object's key.
         let position = Slot { generation: self.below.generation, sequence: slot.generation };
         Some(self.archived(VersionSelector::Null, position, record))
     }
 }
 
 impl Archives {
-    /// The next archive if it is of `object`; those of keys before it, and of other generations, say nothing.
+    /// The next version key, if it belongs to `object`. Those of earlier keys and of other generations are skipped.
     async fn next_of(
         &mut self,
         lister: &Lister,
@@ -529,7 +529,7 @@ fn is_entry(record: &Record) -> bool {
     record.kind().is_version() || record.kind() == Kind::Removed
 }
 
-/// The same beginning of names among the archives.
+/// The same prefix in the keyspace of version keys.
 fn in_archives(objects: &Key) -> Key {
     Key::new(Keyspace::Versions, objects.bucket(), objects.name())
 }

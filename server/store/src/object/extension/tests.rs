@@ -126,7 +126,7 @@ fn retained(mode: RetentionMode, seconds: u64) -> ObjectLockState {
     }
 }
 
-/// Leaves the newest version the head (0), has it archived (1), or archived and current (2).
+/// Leaves the newest version as the head (0), makes it noncurrent (1), or current again from its version key (2).
 async fn displace(store: &Tested, place: u64) {
     if place > 0 {
         let newer = plain(store).await;
