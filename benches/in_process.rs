@@ -6,8 +6,8 @@ use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
-use basalt_bench::s3::{Access, Client, Credentials, Payload, sha256_hex};
 use basalt_config::environment::Environment;
+use basalt_s3_client::{Access, Client, Credentials, Payload, sha256_hex};
 use basalt_server::cli::{Cli, Command};
 use basalt_server::config::Settings;
 use basalt_server::start;

@@ -5,10 +5,10 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use basalt_bench::pattern::Pattern;
-use basalt_bench::s3::{Access, Credentials, Trust};
 use basalt_bench::{Cluster, Failure, Plan, Report, units};
 use basalt_config::environment::Environment;
 use basalt_config::error::CommandError;
+use basalt_s3_client::{Access, Credentials, Trust};
 use basalt_transport::certificates::TrustRoots;
 use basalt_transport::outbound::{Origin, masked};
 use clap::{Args, ValueEnum, value_parser};
@@ -202,7 +202,7 @@ fn access(environment: &Environment) -> Result<Access, CommandError> {
 
 pub(crate) fn duration(text: &str) -> Result<Duration, &'static str> {
     let allowed = Duration::from_millis(100)..=Duration::from_secs(3600);
-    let duration = basalt_wire::duration::nanos(text).map(Duration::from_nanos);
+    let duration = basalt_encoding::duration::nanos(text).map(Duration::from_nanos);
     duration
         .filter(|duration| allowed.contains(duration))
         .ok_or("expected a time from 100ms to 1h, such as 30s")

@@ -23,6 +23,8 @@ use basalt_config::error::CommandError;
 use basalt_config::topology::this_node::HostEnvironment;
 use basalt_config::topology::{DriveEndpoint, Topology, capacity};
 use basalt_config::{memory, minio_variables};
+use basalt_encoding::public_url::PublicUrl;
+use basalt_encoding::trusted_proxies::TrustedProxies;
 use basalt_http::console_endpoint::ConsoleEndpoint;
 use basalt_iam::users_file::{self, User};
 use basalt_kms::KmsConfig;
@@ -31,8 +33,6 @@ use basalt_settings::DynamicConfig;
 use basalt_store::ClassParity;
 use basalt_store::wrapping::WrappingKeys;
 use basalt_transport::certificates::{Certificates, TrustRoots};
-use basalt_wire::public_url::PublicUrl;
-use basalt_wire::trusted_proxies::TrustedProxies;
 
 use crate::cli::{GlobalFlags, Server, minio_flags};
 use crate::credentials::Credentials;

@@ -8,9 +8,9 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use basalt_bench::s3::{Access, Answer, Client, Credentials, Trust};
 use basalt_config::environment::Environment;
 use basalt_config::error::CommandError;
+use basalt_s3_client::{Access, Answer, Client, Credentials, Trust};
 use basalt_transport::certificates::TrustRoots;
 use clap::Args;
 

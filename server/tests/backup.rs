@@ -10,9 +10,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use basalt_bench::s3::text_of;
+use basalt_encoding::admin::encryption::encrypt_admin_body_fast;
 use basalt_harness::{Client, Cluster, ROOT, SECRET, server_program, text};
-use basalt_wire::admin::encryption::encrypt_admin_body_fast;
+use basalt_s3_client::text_of;
 
 const OBJECTS: usize = 40;
 const APP: (&str, &str) = ("app", "the secret of app");

@@ -8,8 +8,8 @@ use std::path::Path;
 use std::process::Stdio;
 use std::thread;
 
-use basalt_bench::s3::{Trust, text_of};
 use basalt_harness::{Cluster, KillOnDrop, ROOT, SECRET, Variables, server_program, text};
+use basalt_s3_client::{Trust, text_of};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 

@@ -10,11 +10,11 @@ use std::sync::Mutex;
 use std::thread;
 use std::time::Duration;
 
-use basalt_bench::s3::{Answer, Request};
+use basalt_encoding::admin::encryption::encrypt_admin_body_fast;
+use basalt_encoding::percent;
 use basalt_harness::broker::{Broker, Kind, PASSWORD};
 use basalt_harness::{Cluster, SECRET, expect_ok, free_address, server_program, text};
-use basalt_wire::admin::encryption::encrypt_admin_body_fast;
-use basalt_wire::percent;
+use basalt_s3_client::{Answer, Request};
 use serde_json::{Value, json};
 
 const ARGUMENTS: &[&str] = &["--certs-dir", "certs"];

@@ -4,8 +4,8 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use basalt_encoding::admin::encryption::encrypt_admin_body_fast;
 use basalt_harness::{Cluster, SECRET, free_address, has_io_uring, server_program, text};
-use basalt_wire::admin::encryption::encrypt_admin_body_fast;
 
 const LIMIT: Duration = Duration::from_secs(300);
 

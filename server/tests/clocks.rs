@@ -5,8 +5,8 @@ use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
 use std::process::Command;
 
+use basalt_encoding::date;
 use basalt_harness::{Cluster, SECRET, USER, server_program, text};
-use basalt_wire::date;
 
 const DAY: i64 = 86_400;
 const LIBRARY: &str = r#"

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use basalt_bench::s3::Client;
 use basalt_harness::{Cluster, expect_ok, server_program, text};
+use basalt_s3_client::Client;
 
 const NODES: usize = 3;
 const CORES: usize = 8;

@@ -4,8 +4,8 @@
 
 use std::process::Command;
 
+use basalt_encoding::admin::encryption::encrypt_admin_body_fast;
 use basalt_harness::{Cluster, SECRET, USER, server_program, text};
-use basalt_wire::admin::encryption::encrypt_admin_body_fast;
 use serde_json::json;
 
 const ORIGINAL: usize = 0;

@@ -6,10 +6,10 @@ use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use basalt_bench::s3::text_of;
 use basalt_engine::abort_guard::AbortGuard;
 use basalt_engine::sim::Prng;
 use basalt_harness::{Client, Cluster, server_program, text};
+use basalt_s3_client::text_of;
 use serde_json::Value;
 
 const VARIABLES: [(&str, &str); 2] = [("MINIO_BROWSER", "off"), ("BASALT_CORES", "2")];

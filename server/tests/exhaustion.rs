@@ -6,8 +6,8 @@ use std::net::TcpStream;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
-use basalt_bench::s3::{Payload, Request};
 use basalt_harness::{Client, Cluster, Server, server_program, text};
+use basalt_s3_client::{Payload, Request};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 const BUDGET_MIB: u64 = 256;

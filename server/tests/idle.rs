@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
+use basalt_encoding::admin::encryption::encrypt_admin_body_fast;
 use basalt_harness::{Cluster, SECRET, free_address, server_program, text};
-use basalt_wire::admin::encryption::encrypt_admin_body_fast;
 
 const VARIABLES: [(&str, &str); 2] =
     [("BASALT_CORES", "2"), ("MINIO_PROMETHEUS_AUTH_TYPE", "public")];

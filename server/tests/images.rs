@@ -12,8 +12,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use basalt_bench::s3::sha256_hex;
 use basalt_harness::{Cluster, server_program, text};
+use basalt_s3_client::sha256_hex;
 use md5::{Digest, Md5};
 use serde_json::Value;
 

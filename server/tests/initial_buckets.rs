@@ -5,8 +5,8 @@ use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-use basalt_bench::s3::text_of;
 use basalt_harness::{Cluster, ROOT, server_program};
+use basalt_s3_client::text_of;
 
 const VARIABLE: &str = "MINIO_DEFAULT_BUCKETS";
 

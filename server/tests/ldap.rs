@@ -7,8 +7,8 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use basalt_encoding::admin::encryption::encrypt_admin_body_fast;
 use basalt_harness::{Cluster, KillOnDrop, ROOT, SECRET, free_address, server_program, text};
-use basalt_wire::admin::encryption::encrypt_admin_body_fast;
 
 const SLAPD: &str = "/usr/sbin/slapd";
 const ENTRIES: &str = "dn: dc=test\nobjectClass: domain\n

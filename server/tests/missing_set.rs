@@ -9,11 +9,11 @@ use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
-use basalt_bench::s3::text_of;
+use basalt_encoding::admin::encryption::encrypt_admin_body;
 use basalt_engine::units::DeploymentId;
 use basalt_harness::{Client, Cluster, SECRET, expect_ok, server_program, text};
+use basalt_s3_client::text_of;
 use basalt_store::placement::{partition, set_of};
-use basalt_wire::admin::encryption::encrypt_admin_body;
 use serde_json::{Value, json};
 
 const VARIABLES: [(&str, &str); 3] = [

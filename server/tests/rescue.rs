@@ -10,11 +10,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, SystemTime};
 
-use basalt_bench::s3::text_of;
 use basalt_engine::checksum::crc64;
 use basalt_engine::superblock::{MAGIC, SEGMENTS_START_MAX};
 use basalt_engine::units::BLOCK_BYTES;
 use basalt_harness::{Cluster, ROOT, expect_ok, server_program, text};
+use basalt_s3_client::text_of;
 use serde_json::Value;
 
 const VARIABLES: [(&str, &str); 4] = [

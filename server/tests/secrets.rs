@@ -17,12 +17,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
+use basalt_encoding::admin::encryption::encrypt_admin_body;
 use basalt_engine::drive_key::{DriveKey, encrypted_keys};
 use basalt_engine::superblock::MAGIC;
 use basalt_engine::units::{BLOCK_BYTES, Key};
 use basalt_harness::{Cluster, SECRET, USER, Variables, server_program};
 use basalt_store::wrapping::WrappingKeys;
-use basalt_wire::admin::encryption::encrypt_admin_body;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use rustix::fs::{SeekFrom, seek};

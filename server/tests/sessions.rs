@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
 use aws_lc_rs::hmac;
-use basalt_bench::s3::text_of;
+use basalt_encoding::admin::encryption::{decrypt_admin_body, encrypt_admin_body_fast};
 use basalt_harness::{Client, Cluster, SECRET, expect_ok, server_program};
-use basalt_wire::admin::encryption::{decrypt_admin_body, encrypt_admin_body_fast};
+use basalt_s3_client::text_of;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
@@ -25,7 +25,7 @@ fn hex(bytes: &[u8]) -> String {
 fn assume_role_request() -> String {
     let body = "Action=AssumeRole&Version=2011-06-15";
     let now_ms = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis() as u64;
-    let time = format!("{}Z", &basalt_wire::date::iso(now_ms).replace(['-', ':'], "")[..15]);
+    let time = format!("{}Z", &basalt_encoding::date::iso(now_ms).replace(['-', ':'], "")[..15]);
     let (scope, names) = (format!("{}/us-east-1/sts/aws4_request", &time[..8]), "host;x-amz-date");
     let digest = |text: &str| hex(&Sha256::digest(text));
     let request = format!("POST\n/\n\nhost:basalt\nx-amz-date:{time}\n\n{names}\n{}", digest(body));
@@ -47,7 +47,7 @@ fn assume_role_request() -> String {
 /// Issues credentials on connections that are open together, and so spread over the cores.
 fn assume_roles(node: &Client) -> Vec<String> {
     let mut connections = [(); 6].map(|()| node.connect(Duration::from_secs(120)));
-    let issue = |connection: &mut basalt_bench::s3::Client| {
+    let issue = |connection: &mut basalt_s3_client::Client| {
         let answer = expect_ok(connection.call_raw(assume_role_request().as_bytes()).unwrap());
         text_of(&answer.body, "AccessKeyId").remove(0)
     };

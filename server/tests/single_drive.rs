@@ -5,8 +5,8 @@ use std::io::Write;
 use std::time::Duration;
 use std::{fs, thread};
 
-use basalt_bench::s3::Request;
 use basalt_harness::{Cluster, expect_ok, free_address, server_program};
+use basalt_s3_client::Request;
 
 const TIMEOUT: Duration = Duration::from_secs(300);
 const CLIENTS: usize = 8;

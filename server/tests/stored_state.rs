@@ -15,10 +15,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use basalt_bench::s3::text_of;
+use basalt_encoding::admin::encryption::encrypt_admin_body_fast;
 use basalt_harness::broker::{Broker, Kind};
 use basalt_harness::{Client, Cluster, SECRET, USER, expect_ok, server_program, text};
-use basalt_wire::admin::encryption::encrypt_admin_body_fast;
+use basalt_s3_client::text_of;
 use serde_json::{Value, json};
 
 const VARIABLES: [(&str, &str); 3] =

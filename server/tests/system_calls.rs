@@ -9,8 +9,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use basalt_bench::s3::Request;
 use basalt_harness::{Cluster, expect_ok, server_program};
+use basalt_s3_client::Request;
 use serde_json::json;
 
 const VARIABLES: [(&str, &str); 3] =

@@ -1,8 +1,8 @@
 //! Table maintenance on a site that replicates its bucket one way to a standby.
 #![expect(clippy::unwrap_used, reason = "a failed step of a helper fails its test")]
 
+use basalt_encoding::admin::encryption::encrypt_admin_body_fast;
 use basalt_harness::{Cluster, SECRET, USER, server_program, text};
-use basalt_wire::admin::encryption::encrypt_admin_body_fast;
 use serde_json::{Value, json};
 
 const FIRST: usize = 0;

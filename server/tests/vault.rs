@@ -14,8 +14,8 @@ use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use basalt_bench::s3::Answer;
 use basalt_harness::{Cluster, KillOnDrop, expect_ok, free_address, server_program, text};
+use basalt_s3_client::Answer;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::{Value, json};

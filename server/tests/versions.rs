@@ -5,11 +5,11 @@
 use std::env;
 use std::time::Duration;
 
-use basalt_bench::s3::Payload;
 use basalt_config::environment::Environment;
 use basalt_harness::{Cluster, expect_ok};
 use basalt_net::wire::handshake::Versions;
 use basalt_notify::logging;
+use basalt_s3_client::Payload;
 use basalt_server::cli::{self, Cli};
 use basalt_server::config::Settings;
 use basalt_server::start;

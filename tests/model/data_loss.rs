@@ -1,4 +1,4 @@
-//! Models `server/store/src/repair/lost.rs`. A client that finds a record with too few shards
+//! Models `server/storage/store/src/repair/lost.rs`. A client that finds a record with too few shards
 //! queries all drives, renews the map and queries all drives again. It then decides the record, if
 //! still undecided, followed by a "lost" record.
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use basalt_cluster::runner::{Ownership, Runner};
 use basalt_cluster::workers::revocations;
+use basalt_encoding::secret::Secret;
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::units::{BlockCount, DriveIndex};
 use basalt_iam::identity::{
@@ -16,7 +17,6 @@ use basalt_store::BucketSetting;
 use basalt_store::testing::{DRIVES, TestStore};
 use basalt_store::wrapping::WrappingKeys;
 use basalt_store::{Error, Store};
-use basalt_wire::secret::Secret;
 use basalt_world::processes;
 use basalt_world::scripted::{BUCKET, Setting, tell};
 use futures_util::future::{join, select};

@@ -5,10 +5,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_config::pacing::UploadExpiry;
+use basalt_encoding::date;
 use basalt_engine::seam::Clock;
 use basalt_store::DAY_MS;
 use basalt_store::warnings::Warning;
-use basalt_wire::date;
 use basalt_world::node_failure::DETECTION;
 use futures_util::future::join;
 

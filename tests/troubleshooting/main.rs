@@ -28,21 +28,24 @@ type IndirectCall = (&'static str, &'static [&'static str]);
 /// One row for each call.
 const INDIRECT_CALLS: &[IndirectCall] = &[
     (
-        "server/cluster/src/drives.rs:examine_with",
+        "server/node/cluster/src/drives.rs:examine_with",
         &[
-            "server/cluster/src/drives/volume.rs:warning",
-            "server/cluster/src/drives/contents.rs:warning",
+            "server/node/cluster/src/drives/volume.rs:warning",
+            "server/node/cluster/src/drives/contents.rs:warning",
         ],
     ),
-    ("server/cluster/src/drives.rs:examine_with", &["server/cluster/src/drives.rs:root_warning"]),
     (
-        "server/cluster/src/health/state_log.rs:log",
-        &["server/cluster/src/health/state_log.rs:message"],
+        "server/node/cluster/src/drives.rs:examine_with",
+        &["server/node/cluster/src/drives.rs:root_warning"],
+    ),
+    (
+        "server/node/cluster/src/health/state_log.rs:log",
+        &["server/node/cluster/src/health/state_log.rs:message"],
     ),
     ("server/src/config.rs:warn_of_parity", &["server/src/config.rs:crowded_node"]),
     (
         "server/src/start.rs:check_likely_mistakes",
-        &["server/config/src/confirmation.rs:enforce_checks"],
+        &["server/common/config/src/confirmation.rs:enforce_checks"],
     ),
     // These pass on a `source::WARNING_LIST`, whose texts are found where they are added.
     ("server/src/config.rs:decide", &[]),
@@ -50,10 +53,10 @@ const INDIRECT_CALLS: &[IndirectCall] = &[
     ("server/src/rescue.rs:new", &[]),
     ("server/src/start.rs:prepare", &[]),
     ("server/src/start.rs:prepare", &[]),
-    ("server/transport/src/http_transport.rs", &[]),
+    ("server/common/transport/src/http_transport.rs", &[]),
     // These are `source::WRAPPERS`, whose texts are found where they are called.
-    ("server/notify/src/webhook/status.rs:begins", &[]),
-    ("server/services/src/sites/sync.rs:warn_once", &[]),
+    ("server/node/notify/src/webhook/status.rs:begins", &[]),
+    ("server/api/services/src/sites/sync.rs:warn_once", &[]),
     // The error that ends the process is a `CommandError`, which states its own cause and remedy.
     ("server/src/main.rs:report", &[]),
 ];

@@ -11,6 +11,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use basalt_encoding::secret::Secret;
 use basalt_engine::seam::{Clock, Moment, Spawn};
 use basalt_engine::sim::{Prng, SimRuntime};
 use basalt_iam::identity::{
@@ -19,7 +20,6 @@ use basalt_iam::identity::{
 };
 use basalt_iam::policy::{AccessRequest, Action, Caller, Resource, Verdict, decide};
 use basalt_store::wrapping::WrappingKeys;
-use basalt_wire::secret::Secret;
 
 use super::clients::Shared;
 use super::node::{Machine, Node};

@@ -5,7 +5,7 @@ import { readFileSync, readdirSync } from "node:fs";
 import { posix } from "node:path";
 import { Marked, Renderer } from "marked";
 
-const FOLDER = "../../docs/runbooks";
+const FOLDER = "../../../docs/runbooks";
 
 const slug = (heading) =>
   heading

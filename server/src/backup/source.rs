@@ -9,11 +9,11 @@ use basalt_admin::status::backup::{
     Blocks, CHECKSUM_HEADER, ExtentPage, Plan, PlannedDrive, UNREADABLE_HEADER, Verified,
 };
 use basalt_bench::Cluster;
-use basalt_bench::s3::{Answer, Client, Request};
 use basalt_config::error::CommandError;
 use basalt_engine::checksum::crc64;
 use basalt_engine::snapshot::LEASE;
 use basalt_engine::units::BLOCK_BYTES;
+use basalt_s3_client::{Answer, Client, Request};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 

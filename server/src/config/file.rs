@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use basalt_config::error::CommandError;
 use basalt_config::topology::pool_list::{AtLine, PoolList};
-use basalt_wire::text_encoding;
+use basalt_encoding::text_encoding;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_saphyr::Spanned;

@@ -1,8 +1,8 @@
 use basalt_cluster::drives::{Drive, DriveRequirements, State};
 use basalt_cluster::reshape::Layout;
 use basalt_config::topology::capacity;
+use basalt_encoding::allowed_origins::Origins;
 use basalt_net::node::NodeIndex;
-use basalt_wire::allowed_origins::Origins;
 
 use super::*;
 use crate::cli::{Cli, Command};

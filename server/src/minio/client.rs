@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use basalt_admin::status::takeover::Page;
-use basalt_bench::s3::{Client, Request};
 use basalt_config::environment::Environment;
 use basalt_config::error::CommandError;
+use basalt_s3_client::{Client, Request};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 

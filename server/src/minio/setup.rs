@@ -12,12 +12,12 @@ use basalt_cluster::takeover::fence::{self, SYSTEM_DIRECTORY};
 use basalt_cluster::takeover::survey::refused;
 use basalt_config::confirmation::StartupCheck;
 use basalt_config::error::CommandError;
+use basalt_encoding::hex::hex_into;
 use basalt_engine::runtime::CoreRuntime;
 use basalt_kms::KmsConfig;
 use basalt_minio::{Deployment, Drives, Keys, Layout};
 use basalt_settings::BaseConfig;
 use basalt_transport::http_transport;
-use basalt_wire::hex::hex_into;
 use sha2::{Digest, Sha256};
 
 use crate::config::Settings;

@@ -11,8 +11,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
 use std::rc::Rc;
 
+use basalt_encoding::client_address::ClientAddress;
 use basalt_engine::seam::Moment;
-use basalt_wire::client_address::ClientAddress;
 use futures_channel::oneshot;
 
 /// What a connection takes beside the buffers that [`super::memory::Allowance`] grants.

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use basalt_encoding::date::precise;
 use basalt_engine::seam::Clock;
 use basalt_store::Store;
 use basalt_store::warnings::Warning;
 use basalt_transport::tls::Acceptor;
-use basalt_wire::date::precise;
 
 const INTERVAL: Duration = Duration::from_secs(10);
 

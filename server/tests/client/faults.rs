@@ -144,9 +144,9 @@ fn a_second_run_sends_only_the_parts_that_a_killed_one_lacks() {
     let has_other_parts = |is_upload: bool| match is_upload {
         true => {
             let uploads = shell.cluster.client(0).get("/bucket?uploads=");
-            basalt_bench::s3::text_of(&uploads, "UploadId").pop().is_some_and(|id| {
+            basalt_s3_client::text_of(&uploads, "UploadId").pop().is_some_and(|id| {
                 let parts = shell.cluster.client(0).get(&format!("/bucket/up?uploadId={id}"));
-                basalt_bench::s3::text_of(&parts, "PartNumber").len() == 3
+                basalt_s3_client::text_of(&parts, "PartNumber").len() == 3
             })
         }
         false => fs::read_dir(shell.path("out")).into_iter().flatten().any(|partial| {

@@ -9,8 +9,8 @@ use std::process::{Command, Output};
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use basalt_bench::s3::{Answer, Client, Request, Trust, sha256_hex};
 use basalt_harness::server_program;
+use basalt_s3_client::{Answer, Client, Request, Trust, sha256_hex};
 use basalt_transport::certificates::TrustRoots;
 use serde_json::Value;
 

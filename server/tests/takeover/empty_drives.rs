@@ -4,8 +4,8 @@
 use std::fs;
 use std::process::Command;
 
-use basalt_bench::s3::Request;
 use basalt_minio::testing::{self, Put};
+use basalt_s3_client::Request;
 use serde_json::Value;
 
 use crate::cluster::{CONFIRM, Cluster, succeed};

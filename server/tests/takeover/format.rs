@@ -7,8 +7,8 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use basalt_bench::s3::Request;
 use basalt_minio::testing::{self, Encryption, Put};
+use basalt_s3_client::Request;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use md5::{Digest, Md5};

@@ -5,9 +5,9 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-use basalt_bench::s3::{Credentials, Request};
 use basalt_minio::Layout;
 use basalt_minio::testing::{self, Generator, Put};
+use basalt_s3_client::{Credentials, Request};
 use base64::Engine;
 use serde_json::{Value, json};
 
@@ -74,7 +74,7 @@ fn read_all(cluster: &Cluster) {
         assert!(answer.body == body(index), "{}: status {}", key(index), answer.status);
     }
     let listing = cluster.call(&Request::new("GET", "photos", "")).body;
-    assert_eq!(basalt_bench::s3::text_of(&listing, "Key").len(), OBJECTS);
+    assert_eq!(basalt_s3_client::text_of(&listing, "Key").len(), OBJECTS);
 }
 
 /// Leaves an empty directory in the drive's place.

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use basalt_bench::s3::Request;
+use basalt_s3_client::Request;
 use serde_json::Value;
 
 use crate::cluster::{CONFIRM, Cluster, succeed};

@@ -6,10 +6,10 @@ use std::fs;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use basalt_bench::s3::Answer;
 use basalt_harness::broker::{Broker, Kind};
 use basalt_harness::{Client, KillOnDrop, expect_ok, text};
 use basalt_kms::testing::MockService;
+use basalt_s3_client::Answer;
 use serde_json::Value;
 
 use crate::cluster::{CONFIRM, Cluster};

@@ -9,8 +9,8 @@
 use std::path::Path;
 use std::process::Command;
 
-use basalt_bench::s3::{Answer, Request, text_of};
 use basalt_minio::testing;
+use basalt_s3_client::{Answer, Request, text_of};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use md5::{Digest, Md5};

@@ -3,8 +3,8 @@
 
 use std::fs;
 
-use basalt_bench::s3::Request;
 use basalt_minio::testing;
+use basalt_s3_client::Request;
 use serde_json::Value;
 
 use crate::cluster::{CONFIRM, Cluster, succeed};

@@ -94,7 +94,7 @@ impl Killer {
 pub(crate) fn convert(cluster: &mut Cluster) {
     succeed(&mut cluster.minio(&["convert", "start"]));
     cluster.wait_for("the end of conversion", || {
-        let status = cluster.call(&basalt_bench::s3::Request::new(
+        let status = cluster.call(&basalt_s3_client::Request::new(
             "GET",
             "minio",
             "admin/v3/takeover/status",

@@ -11,10 +11,10 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use basalt_bench::s3::{Request, text_of};
 use basalt_minio::system::testing::{service_account, session_token};
 use basalt_minio::testing::{self, Encryption, Generator, Put};
 use basalt_minio::{DriveId, TierObject};
+use basalt_s3_client::{Request, text_of};
 use serde_json::json;
 
 use crate::cluster::{CONFIRM, Cluster, succeed};

@@ -5,10 +5,10 @@ mod export;
 mod import;
 mod revocation;
 
+use basalt_encoding::admin::encryption;
 use basalt_fixture::admin::{ROOT, Signer, TestAdminResponse, answer, ask, put_sealed, send};
 use basalt_fixture::world::{World, world};
 use basalt_s3::testing::{ACCESS, ALICE, NOW_MS, SECRET, bearer};
-use basalt_wire::admin::encryption;
 use serde_json::{Value, json};
 
 const ANN: Signer = ("ann", "secret-of-ann");
@@ -289,7 +289,7 @@ fn a_service_accounts_expiry_is_limited_by_its_creator_and_by_policy() {
     const NEXT: Signer = ("next-key", "secret-of-next");
     let world = filled();
     add_user(&world, ROOT, ANN).is_done();
-    let in_hours = |hours: u64| basalt_wire::date::iso(NOW_MS + hours * 3_600_000);
+    let in_hours = |hours: u64| basalt_encoding::date::iso(NOW_MS + hours * 3_600_000);
     add_key(&world, ANN, KEY, &json!({"expiration": in_hours(1)})).is_done();
     let made = add_key(&world, KEY, NEXT, &json!({})).document;
     assert_eq!(made["credentials"]["expiration"], in_hours(1), "it ends with its maker");
@@ -323,7 +323,7 @@ fn an_expiring_service_account_cannot_extend_its_access_by_an_update() {
         &json!([{"Effect": "Allow", "Action": "admin:UpdateServiceAccount"}]),
     );
     attach(&world, ROOT, ("user", "ann"), "keys").is_done();
-    let in_hours = |hours: u64| basalt_wire::date::iso(NOW_MS + hours * 3_600_000);
+    let in_hours = |hours: u64| basalt_encoding::date::iso(NOW_MS + hours * 3_600_000);
     add_key(&world, ANN, KEY, &json!({"expiration": in_hours(2)})).is_done();
     add_key(&world, ANN, ("lasting", "secret-of-it"), &json!({})).is_done();
     for (key, changes, status) in [

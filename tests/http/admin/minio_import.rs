@@ -11,6 +11,8 @@ use std::time::Duration;
 
 use basalt_admin::minio_import::{self, Accepted, Difference, Error, Finding, Plan, Setup};
 use basalt_config::environment::Environment;
+use basalt_encoding::admin::encryption::encrypt_admin_body_fast;
+use basalt_encoding::date;
 use basalt_engine::seam::Spawn;
 use basalt_fixture::admin::{self, ROOT};
 use basalt_fixture::world::World;
@@ -19,8 +21,6 @@ use basalt_minio::testing::{Generator, keys, layout};
 use basalt_s3::testing::{ACCESS, NOW_MS};
 use basalt_settings::BaseConfig;
 use basalt_store::testing::TestStore;
-use basalt_wire::admin::encryption::encrypt_admin_body_fast;
-use basalt_wire::date;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::{Value, json};

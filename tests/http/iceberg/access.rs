@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use basalt_encoding::percent::encoded;
 use basalt_fixture::admin::{self, ROOT, Signer, put_sealed};
 use basalt_fixture::iceberg::engine::Change;
 use basalt_fixture::iceberg::{CATALOG, identifier, new_table, table_path};
 use basalt_fixture::openid::{CLIENT, CONFIG_URL, ENDS, Provider};
 use basalt_fixture::world::{World, plain};
 use basalt_s3::testing::{SECRET, TestRequest};
-use basalt_wire::percent::encoded;
 use serde_json::{Value, json};
 
 use crate::writer::{Writer, let_pass, put_all};

@@ -15,12 +15,12 @@ mod registration;
 mod standby;
 mod writer;
 
+use basalt_encoding::date;
 use basalt_engine::seam::Clock;
 use basalt_fixture::admin::{ROOT, Signer};
 use basalt_fixture::iceberg::{CATALOG, namespace_path, new_table, table_path};
 use basalt_fixture::world::{Response, World, plain, world};
 use basalt_s3::testing::{Pipe, TestRequest};
-use basalt_wire::date;
 use serde_json::{Value, json};
 
 /// The status and the document of a response.

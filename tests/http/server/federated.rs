@@ -108,7 +108,7 @@ impl Session {
     ) -> Response {
         let body = match body {
             Value::Null => Vec::new(),
-            body => basalt_wire::admin::encryption::encrypt_admin_body_fast(
+            body => basalt_encoding::admin::encryption::encrypt_admin_body_fast(
                 self.signer.1,
                 body.to_string().as_bytes(),
             ),
@@ -161,10 +161,10 @@ fn sessions_end_with_their_token_and_with_their_provider() {
         answer.element("Expiration").to_owned()
     };
     // In whole seconds, not beyond its token.
-    let with_its_token = [ENDS - 1, ENDS].map(|second| basalt_wire::date::iso(second * 1000));
+    let with_its_token = [ENDS - 1, ENDS].map(|second| basalt_encoding::date::iso(second * 1000));
     assert!(with_its_token.contains(&ends("")), "{}", ends(""));
     assert!(with_its_token.contains(&ends("&DurationSeconds=604800")));
-    assert!(ends("&DurationSeconds=900") < basalt_wire::date::iso(NOW_MS + 1000 * 1000));
+    assert!(ends("&DurationSeconds=900") < basalt_encoding::date::iso(NOW_MS + 1000 * 1000));
     refused(&sign_in(&world, &token, "&DurationSeconds=899"), 400, "InvalidParameterValue");
     let session = Session::of(&sign_in(&world, &token, ""));
     assert!(session.reads(&world, "key"));

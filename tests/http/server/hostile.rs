@@ -14,10 +14,10 @@ mod source;
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use basalt_encoding::admin::encryption::encrypt_admin_body_fast;
+use basalt_encoding::percent::encoded;
 use basalt_fixture::form::TestForm;
 use basalt_s3::testing::{NOW_MS, SECRET, TestRequest, sha256_hex};
-use basalt_wire::admin::encryption::encrypt_admin_body_fast;
-use basalt_wire::percent::encoded;
 
 use inputs::Inputs;
 use routes::{Api, Route};

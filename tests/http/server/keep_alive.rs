@@ -4,14 +4,14 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_admin::calls::archive;
+use basalt_encoding::admin::encryption::encrypt_admin_body_fast;
+use basalt_encoding::xml::DECLARATION;
 use basalt_engine::seam::Clock;
 use basalt_engine::sim::RunEnd;
 use basalt_fixture::admin::{self, ROOT};
 use basalt_fixture::requests::{begin, content_md5, keyed, put_part};
 use basalt_fixture::world::{RequestSpec, World, etag, is_kept_alive, refused, world};
 use basalt_s3::testing::{Pipe, bytes};
-use basalt_wire::admin::encryption::encrypt_admin_body_fast;
-use basalt_wire::xml::DECLARATION;
 use serde_json::{Map, Value, json};
 
 const SOURCE: (&str, &str) = ("x-amz-copy-source", "/bucket/source");

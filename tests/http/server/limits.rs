@@ -266,7 +266,7 @@ fn policies() {
     };
     check("session policy", 2048, 200, |count| {
         let indented = policy(count, "").replace(',', &format!(",\r\n{}", " ".repeat(4000)));
-        let made = assume_role(format!("Policy={}", basalt_wire::percent::encoded(&indented)));
+        let made = assume_role(format!("Policy={}", basalt_encoding::percent::encoded(&indented)));
         assert!(made.element("SessionToken").len() < 8 << 10, "the token has the white space");
         made
     });

@@ -17,13 +17,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_cluster::runner::{Ownership, Runner};
+use basalt_encoding::admin::encryption;
 use basalt_fixture::admin::{self, Signer, TestAdminResponse};
 use basalt_fixture::world::{Response, World};
 use basalt_s3::auth::users::Credentials;
 use basalt_s3::testing::{CAROL, NOW_MS, TestRequest};
 use basalt_store::testing::TestStore;
 use basalt_transport::outbound;
-use basalt_wire::admin::encryption;
 use futures_channel::oneshot;
 use futures_util::FutureExt;
 use serde_json::{Value, json};

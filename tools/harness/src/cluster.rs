@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use basalt_bench::s3::{Access, Credentials, Trust};
+use basalt_s3_client::{Access, Credentials, Trust};
 use tempfile::TempDir;
 
 use crate::log::Log;

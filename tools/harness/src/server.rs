@@ -8,7 +8,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use basalt_bench::s3::Request;
+use basalt_s3_client::Request;
 
 use crate::Client;
 use crate::log::{Log, contains_word};

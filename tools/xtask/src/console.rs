@@ -68,7 +68,8 @@ fn python_for_samples() -> Result<PathBuf> {
     command::output(Command::new("python3").args(["-m", "venv"]).arg(&venv), LIMIT)
         .context("creating a Python environment: install python3-venv")?;
     let python = venv.join("bin/python");
-    let requirements = command::repository().join("server/console/tests/previews/requirements.txt");
+    let requirements =
+        command::repository().join("server/api/console/tests/previews/requirements.txt");
     let mut pip = Command::new(&python);
     pip.args(["-m", "pip", "install", "--quiet", "--no-deps", "--requirement"]);
     command::output(pip.arg(requirements), LIMIT)?;
@@ -123,7 +124,7 @@ fn npm(arguments: &[&str]) -> Result<Command> {
     let npm =
         command::find_program("npm").context("there is no npm on PATH: install Node.js 26")?;
     let mut npm = Command::new(npm);
-    npm.args(arguments).current_dir(command::repository().join("server/console"));
+    npm.args(arguments).current_dir(command::repository().join("server/api/console"));
     npm.env("NO_COLOR", "1").env("PATH", command::search_path());
     Ok(npm)
 }

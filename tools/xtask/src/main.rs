@@ -38,7 +38,7 @@ mod workspace;
 
 use std::process::ExitCode;
 
-use basalt_bench::s3;
+use basalt_s3_client;
 use clap::{Parser, Subcommand};
 
 use workspace::Build;

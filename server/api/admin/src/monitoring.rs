@@ -6,12 +6,12 @@ mod version_3;
 use std::rc::Rc;
 
 use basalt_cluster::health::{Health, HealthResponse};
+use basalt_encoding::date;
 use basalt_engine::seam::Clock;
 use basalt_s3::auth::{Arrival, Authorizer};
 use basalt_s3::error::S3Error;
 use basalt_s3::protocol::request::HEALTH_BUCKET;
 use basalt_s3::protocol::response::{self, S3Response};
-use basalt_wire::date;
 use futures_util::future::LocalBoxFuture;
 use http::header::{CONTENT_TYPE, DATE, HeaderName};
 use http::{HeaderMap, Method, StatusCode, Uri};

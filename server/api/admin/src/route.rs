@@ -4,8 +4,8 @@
 //! has, and one query to each connected peer. No wait exceeds a second, except for the bucket list
 //! where a report needs it.
 
+use basalt_encoding::admin::paths::{KMS_PATH_PREFIX, PREFIX, VERSION, VERSION_OF_MASTER_KEYS};
 use basalt_services::sites::calls;
-use basalt_wire::admin::paths::{KMS_PATH_PREFIX, PREFIX, VERSION, VERSION_OF_MASTER_KEYS};
 
 use crate::bench;
 use crate::calls::streams::StreamKind;

@@ -11,8 +11,8 @@ use std::sync::{Arc, OnceLock};
 use basalt_config::environment::Environment;
 use basalt_config::parse::is_on;
 use basalt_config::topology::Topology;
-use basalt_wire::duration;
-use basalt_wire::public_url::PublicUrl;
+use basalt_encoding::duration;
+use basalt_encoding::public_url::PublicUrl;
 use http::Uri;
 use http::uri::Authority;
 

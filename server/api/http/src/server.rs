@@ -31,6 +31,7 @@ use basalt_admin::api::AdminApi;
 use basalt_admin::monitoring::Monitoring;
 use basalt_admin::status::activity::ServiceStatus;
 use basalt_cluster::takeover::gate::Gate;
+use basalt_encoding::allowed_origins::Origins;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_iam::identity::Identities;
 use basalt_iceberg::{Catalog, IcebergApi};
@@ -50,7 +51,6 @@ use basalt_services::replication::scheduler::Replicator;
 use basalt_services::sites::SiteReplicator;
 use basalt_settings::DynamicConfig;
 use basalt_store::Store;
-use basalt_wire::allowed_origins::Origins;
 use futures_util::future::join;
 
 use crate::console_endpoint::ConsoleEndpoint;

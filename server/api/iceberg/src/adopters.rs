@@ -38,7 +38,7 @@ impl Collector for FilesIn {
         let Some(path) = path.filter(|_| status != Status::Deleted) else { return };
         self.files.insert(path_digest(path.as_bytes()));
         if path.contains('%') {
-            let decoded = basalt_wire::percent::decode(path, false);
+            let decoded = basalt_encoding::percent::decode(path, false);
             self.files.extend(decoded.map(|it| path_digest(it.as_bytes())));
         }
     }

@@ -3,7 +3,7 @@
 //!
 //! The last group of the UUID in a file's name is a checksum of the rest, the table and the author.
 
-use basalt_wire::hex::hex_into;
+use basalt_encoding::hex::hex_into;
 use sha2::{Digest, Sha256};
 
 const CHECKSUM_BYTES: usize = 6;

@@ -10,9 +10,9 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use basalt_encoding::hex::hex_into;
 use basalt_store::catalog::EXPORT_FOLDER;
 use basalt_store::{BodyDigests, Condition, Deletion, List, ListFrom, Listed, Versioning};
-use basalt_wire::hex::hex_into;
 use futures_util::future::LocalBoxFuture;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};

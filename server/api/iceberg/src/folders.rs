@@ -4,11 +4,11 @@
 //! fills its folder before it is committed, and staging stores nothing. The catalog therefore signs
 //! the UUID of a table whose folder it has found empty, and the client's commit repeats that UUID.
 
+use basalt_encoding::hex::hex_into;
 use basalt_engine::seam::Random;
 use basalt_s3::auth::CatalogCaller;
 use basalt_s3::error::S3Error;
 use basalt_store::rules::replication::uuid;
-use basalt_wire::hex::hex_into;
 
 use crate::access::require_objects;
 use crate::error::{Error, Result};

@@ -4,10 +4,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use basalt_encoding::date;
 use basalt_iam::policy::Action;
 use basalt_s3::auth::CatalogCaller;
 use basalt_store::catalog::EXPORT_FOLDER;
-use basalt_wire::date;
 use futures_util::{StreamExt, stream};
 use serde::Serialize;
 

@@ -3,9 +3,9 @@
 //! A folder is a key prefix that ends in a slash. Paths that clients would normalise or cut short
 //! are refused, so the server and every client agree on which objects a location means.
 
+use basalt_encoding::hex::hex_into;
 use basalt_engine::units::OBJECT_KEY_BYTES_MAX;
 use basalt_store::catalog::{EXPORT_FOLDER, LOCATION_BYTES_MAX, LOCATION_DEPTH_MAX};
-use basalt_wire::hex::hex_into;
 use sha2::{Digest, Sha256};
 
 use crate::error::{Result, invalid};

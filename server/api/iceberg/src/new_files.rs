@@ -110,7 +110,7 @@ impl Warehouse<'_> {
             }
         }
         let check = async |key: &&str| {
-            let decoded = basalt_wire::percent::decode(key, false).filter(|it| it != key);
+            let decoded = basalt_encoding::percent::decode(key, false).filter(|it| it != key);
             for spelling in [*key].into_iter().chain(decoded.as_deref()) {
                 if self.exists(spelling).await? {
                     return Ok(());

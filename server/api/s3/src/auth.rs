@@ -32,9 +32,9 @@ use std::borrow::Cow;
 use std::cell::RefCell;
 use std::rc::Rc;
 
+use basalt_encoding::date;
 use basalt_iam::identity::FileUsers;
 use basalt_iam::users_file::User;
-use basalt_wire::date;
 use http::HeaderMap;
 
 use crate::error::{Code, S3Error};

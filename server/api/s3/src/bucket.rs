@@ -20,12 +20,12 @@ pub mod versioning;
 
 use std::rc::Rc;
 
+use basalt_encoding::date;
+use basalt_encoding::xml::Writer;
 use basalt_iam::policy::Action;
 use basalt_notify::events::{Kind, Version};
 use basalt_store::BucketSetting;
 use basalt_store::{Bucket, Deletion, Error, Store, Tags, Versioning};
-use basalt_wire::date;
-use basalt_wire::xml::Writer;
 use bytes::Bytes;
 use http::StatusCode;
 use http::header::{HeaderName, LOCATION};

@@ -8,13 +8,13 @@ mod texts;
 
 use std::borrow::Cow;
 
+use basalt_encoding::admin::error::{AdminError, Reason};
+use basalt_encoding::date;
+use basalt_encoding::hex::hex_into;
+use basalt_encoding::xml::Writer;
 use basalt_iam::{identity, providers};
 use basalt_store::VersionName;
 use basalt_store::error::SourceError;
-use basalt_wire::admin::error::{AdminError, Reason};
-use basalt_wire::date;
-use basalt_wire::hex::hex_into;
-use basalt_wire::xml::Writer;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use http::header::{ALLOW, LAST_MODIFIED};

@@ -1,7 +1,7 @@
 //! Requests, bodies and documents that no client would send.
 
-use basalt_wire::fuzz::run;
-use basalt_wire::percent::encode_into;
+use basalt_encoding::fuzz::run;
+use basalt_encoding::percent::encode_into;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;

@@ -11,12 +11,12 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use basalt_encoding::hex::hex_into;
+use basalt_encoding::percent::encode_into;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::sim::Simulation;
 use basalt_iam::policy::{Policy, PolicyOwner};
 use basalt_iam::users_file::User;
-use basalt_wire::hex::hex_into;
-use basalt_wire::percent::encode_into;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64_URL;
 use bytes::Bytes;

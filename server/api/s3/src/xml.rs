@@ -210,7 +210,7 @@ fn resolve(reference: &quick_xml::events::BytesRef<'_>) -> Result<String, S3Erro
 
 #[cfg(test)]
 mod tests {
-    use basalt_wire::xml::Writer;
+    use basalt_encoding::xml::Writer;
 
     use super::*;
 

@@ -11,6 +11,9 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
+use basalt_encoding::date;
+use basalt_encoding::hex::hex_into;
+use basalt_encoding::percent::encode_into;
 use basalt_engine::abort_guard::AbortGuard;
 use basalt_engine::seam::{Clock, Moment};
 use basalt_iam::identity::RemoteTarget;
@@ -26,9 +29,6 @@ use basalt_transport::outbound::{
     self, Cause, Fault, OutboundRequest, Progress, Response, Retries, Route, StreamingBody,
     Transport, is_transient, within_limit,
 };
-use basalt_wire::date;
-use basalt_wire::hex::hex_into;
-use basalt_wire::percent::encode_into;
 use bytes::Bytes;
 use futures_util::future::{Either, select};
 use http::header::{AUTHORIZATION, CONTENT_LENGTH, HOST};

@@ -6,14 +6,14 @@
 
 use std::rc::Rc;
 
+use basalt_encoding::admin::error::{AdminError, Reason};
+use basalt_encoding::secret::Secret;
 use basalt_engine::seam::Random;
 use basalt_iam::identity::{self, Identities, StoredTier, Tier};
 use basalt_jobs::Jobs;
 use basalt_s3::error::{Code, S3Error};
 use basalt_s3::protocol::request::check_bucket_name;
 use basalt_store::{Feature, Span, Store, TierRequest, TierTransport};
-use basalt_wire::admin::error::{AdminError, Reason};
-use basalt_wire::secret::Secret;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;

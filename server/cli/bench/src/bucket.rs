@@ -16,7 +16,7 @@ use crate::cluster::Cluster;
 use crate::failure::Abort;
 use crate::load;
 use crate::probe::cpu::machine_id;
-use crate::s3::{Request, sha256_hex, text_of};
+use basalt_s3_client::{Request, sha256_hex, text_of};
 
 const NAME_PREFIX: &str = "basalt-bench-";
 pub(crate) const KEY_PREFIX: &str = "basalt-bench/";

@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::probe::{Outcomes, Probe, Scope, cpu};
-use crate::s3::{Access, Client, Rejection, Request, text_of};
+use basalt_s3_client::{Access, Client, Rejection, Request, text_of};
 
 /// Longer than a node waits for a peer's probe.
 const TIMEOUT: Duration = Duration::from_secs(70);

@@ -1,6 +1,6 @@
 //! Turns the error that ended a run into a message with a remedy.
 
-use crate::s3::Rejection;
+use basalt_s3_client::Rejection;
 
 #[derive(Debug, serde::Serialize)]
 pub struct Failure {

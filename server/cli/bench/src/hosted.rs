@@ -12,8 +12,8 @@ use serde_json::json;
 use crate::command::{self, Plan, Runner};
 use crate::probe::Node;
 use crate::progress::{Output, Step};
-use crate::s3::{CONNECTION_MEMORY_BYTES, Client, Request};
 use crate::{Cluster, Failure, Report};
+use basalt_s3_client::{CONNECTION_MEMORY_BYTES, Client, Request};
 
 /// The load generator shares the node's memory and file descriptors.
 pub const OBJECT_BYTES_MAX: u64 = 64 << 20;

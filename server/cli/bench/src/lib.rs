@@ -1,9 +1,9 @@
 //! `basalt bench`: measures a running cluster and names the resource that limits each S3 workload.
 //!
 //! [`run`] is the command. It asks the nodes to [`probe`] their drives and network, sends S3
-//! requests, and compares the two in a [`Report`]. `cargo xtask` shares the [`s3`] client, the
+//! requests, and compares the two in a [`Report`]. `cargo xtask` shares the
 //! [`load`] generator, [`Objects`], each access [`pattern`] and the drive probe, so this crate depends
-//! on no other crate of the project.
+//! on no crate of the server.
 //!
 //! All I/O here blocks. A server must call this crate on a thread that is not a core.
 #![expect(
@@ -22,7 +22,6 @@ pub mod pattern;
 pub mod probe;
 mod progress;
 mod report;
-pub mod s3;
 pub mod units;
 mod workload;
 

@@ -9,7 +9,7 @@ use anyhow::Result;
 use serde::Serialize;
 
 use crate::load::random_bytes;
-use crate::s3::{Client, Request};
+use basalt_s3_client::{Client, Request};
 
 /// The mean size of an ImageNet sample.
 pub const SAMPLE_BYTES: u64 = 110 << 10;

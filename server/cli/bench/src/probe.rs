@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::load;
-use crate::s3::{Access, CONNECTION_MEMORY_BYTES, Client, Rejection, Request};
+use basalt_s3_client::{Access, CONNECTION_MEMORY_BYTES, Client, Rejection, Request};
 pub use drive::Drive;
 
 /// A probe cannot be cancelled, and a proxy may close a connection that is silent for a minute.

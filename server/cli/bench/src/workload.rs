@@ -15,7 +15,7 @@ use crate::pattern::{DataSet, Pass};
 use crate::probe::cpu::Sample;
 use crate::probe::{Outcome, Outcomes, Probe};
 use crate::report::{Latency, Method, Workload};
-use crate::s3::{Client, Payload, Request};
+use basalt_s3_client::{Client, Payload, Request};
 
 /// PUTs overwrite their own objects beyond these limits, which bound the space and the time to clean up.
 const STORED_BYTES_MAX: u64 = 4 << 30;

@@ -161,7 +161,8 @@ fn in_variables_file() -> Result<BTreeMap<String, (Alias, String)>> {
     let file = path.display().to_string();
     let what = || format!("cannot read {file}, which {VARIABLES_FILE} names");
     let decode = |bytes: Vec<u8>| {
-        basalt_wire::text_encoding::decode(&bytes).map_err(|it| Error::new(it, "save it as UTF-8"))
+        basalt_encoding::text_encoding::decode(&bytes)
+            .map_err(|it| Error::new(it, "save it as UTF-8"))
     };
     let text = fs::read(&path).map_err(Error::from).and_then(decode).context(what)?;
     let alias = |line: &str| {

@@ -67,7 +67,7 @@ pub(crate) fn read_input(file: Option<&str>) -> Result<String> {
         Some(file) => std::fs::read(file),
     };
     let decode = |bytes: Vec<u8>| {
-        basalt_wire::text_encoding::decode(&bytes)
+        basalt_encoding::text_encoding::decode(&bytes)
             .map_err(|error| Error::new(error, "save it as UTF-8"))
     };
     let what = || format!("cannot read {}", file.unwrap_or("standard input"));

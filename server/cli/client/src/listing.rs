@@ -11,8 +11,8 @@ mod spool;
 use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;
 
-use basalt_bench::s3::Answer;
-use basalt_wire::date;
+use basalt_encoding::date;
+use basalt_s3_client::Answer;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Context, Result};

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::{fmt, fs, io};
 
-use basalt_bench::s3::Answer;
+use basalt_s3_client::Answer;
 
 use crate::error::{Context, Error, Result};
 use crate::listing::{Entry, Listing};

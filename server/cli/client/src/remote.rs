@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
-use basalt_bench::s3::{Access, Answer, Client, Credentials, Trust, Unanswered};
+use basalt_s3_client::{Access, Answer, Client, Credentials, Trust, Unanswered};
 use basalt_transport::certificates::TrustRoots;
 use http::{StatusCode, Uri};
 use serde_json::Value;

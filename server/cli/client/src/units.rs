@@ -2,10 +2,10 @@
 
 use std::time::{Duration, SystemTime};
 
-use basalt_wire::date;
+use basalt_encoding::date;
 use clap::Args;
 
-pub(crate) use basalt_wire::size::text as size;
+pub(crate) use basalt_encoding::size::text as size;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 

@@ -19,13 +19,13 @@ const ERROR_BYTES_MAX: usize = 2048;
 /// An error response of the S3 API or the admin API.
 #[derive(Debug, thiserror::Error)]
 #[error("{address} returned {}", format!("{status} {code}: {message}").trim_end_matches([' ', ':', '.']))]
-pub(crate) struct Rejection {
+pub struct Rejection {
     address: String,
-    pub(crate) status: u16,
-    pub(crate) code: String,
+    pub status: u16,
+    pub code: String,
     message: String,
     /// The region that the server expects, if it named one.
-    pub(crate) region: Option<String>,
+    pub region: Option<String>,
 }
 
 impl Rejection {
@@ -49,7 +49,7 @@ impl Rejection {
 
 impl Client {
     /// Returns the body of the response.
-    pub(crate) fn fetch(&mut self, request: &Request<'_>) -> Result<Vec<u8>> {
+    pub fn fetch(&mut self, request: &Request<'_>) -> Result<Vec<u8>> {
         Ok(self.send_checked(request, usize::MAX)?.0.body)
     }
 

@@ -7,7 +7,7 @@ use super::stream::{Stream, Trust};
 
 const BUFFER_BYTES: usize = 1 << 20;
 /// The memory of a connection, with its TLS buffers and its thread.
-pub(crate) const MEMORY_BYTES: u64 = (BUFFER_BYTES + (256 << 10)) as u64;
+pub const MEMORY_BYTES: u64 = (BUFFER_BYTES + (256 << 10)) as u64;
 const HEAD_LIMIT_BYTES: usize = 64 << 10;
 /// Up to here head and body leave in one write, hence in one system call and one segment.
 const ONE_WRITE_BYTES: usize = 64 << 10;

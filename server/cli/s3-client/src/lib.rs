@@ -1,5 +1,8 @@
 //! A small signed S3 client, for the load generator and the client commands: one connection per
-//! client, no parsing beyond what is asked for, large bodies neither copied nor kept.
+//! client, no parsing beyond what is asked for, large bodies neither copied nor kept. All I/O here blocks.
+//!
+//! The tests use it too, so it shares no code with the server.
+#![expect(clippy::disallowed_methods, reason = "a client uses real time and is never simulated")]
 
 mod access;
 mod checked;
@@ -10,11 +13,10 @@ mod stream;
 mod xml;
 
 pub use access::Access;
-pub(crate) use checked::Rejection;
+pub use checked::Rejection;
 pub use client::{Client, ListedKey, Payload, Request};
+pub use connection::MEMORY_BYTES as CONNECTION_MEMORY_BYTES;
 pub use connection::{Answer, Sink, Unanswered, Upload};
 pub use sign::{Credentials, sha256_hex};
 pub use stream::Trust;
 pub use xml::text_of;
-
-pub(crate) use connection::MEMORY_BYTES as CONNECTION_MEMORY_BYTES;

@@ -1,28 +1,12 @@
-//! Extracts single elements from small, flat S3 responses. It is not a full parser.
+//! Extracts single elements from S3 responses.
 
-/// The texts of all elements of this name, in order, entities resolved.
+/// The texts of all elements of this name, in order. A body that is not XML has none.
 pub fn text_of(body: &[u8], name: &str) -> Vec<String> {
     let body = String::from_utf8_lossy(body);
-    let (open, close) = (format!("<{name}>"), format!("</{name}>"));
-    let mut found = Vec::new();
-    let mut rest: &str = &body;
-    while let Some(start) = rest.find(&open) {
-        rest = &rest[start + open.len()..];
-        let Some(end) = rest.find(&close) else { break };
-        found.push(unescape(&rest[..end]));
-        rest = &rest[end + close.len()..];
-    }
-    found
-}
-
-fn unescape(text: &str) -> String {
-    // `&amp;` last, so that an escaped ampersand starts no second entity.
-    let named = [("&lt;", "<"), ("&gt;", ">"), ("&quot;", "\""), ("&#34;", "\""), ("&apos;", "'")];
-    let mut out = text.to_owned();
-    for (entity, plain) in named.into_iter().chain([("&#39;", "'"), ("&amp;", "&")]) {
-        out = out.replace(entity, plain);
-    }
-    out
+    // A server may send white space first, to keep the connection alive.
+    let Ok(document) = roxmltree::Document::parse(body.trim_start()) else { return Vec::new() };
+    let named = document.descendants().filter(|node| node.tag_name().name() == name);
+    named.map(|node| node.text().unwrap_or_default().to_owned()).collect()
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use basalt_wire::text_encoding::BYTE_ORDER_MARK;
+use basalt_encoding::text_encoding::BYTE_ORDER_MARK;
 
 use crate::catalog::is_variable;
 use crate::confirmation::{LikelyMistake, StartupCheck};

@@ -8,7 +8,7 @@ mod rules;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use basalt_wire::duration;
+use basalt_encoding::duration;
 
 use crate::catalog;
 use crate::environment::{Environment, is_known, without_prefix};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use basalt_encoding::duration::parse_duration;
 use basalt_engine::seam::Clock;
-use basalt_wire::duration::parse_duration;
 
 use crate::environment::Environment;
 use crate::error::CommandError;

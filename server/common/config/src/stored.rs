@@ -6,7 +6,7 @@ pub mod text;
 use std::collections::BTreeMap;
 use std::fmt;
 
-use basalt_wire::secret::Secret;
+use basalt_encoding::secret::Secret;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::{Section, Setting};

@@ -1,7 +1,7 @@
 //! Validates the format of setting values. Settings without effect are validated too, so that typos
 //! are reported and MinIO can import an export.
 
-use basalt_wire::duration::nanos;
+use basalt_encoding::duration::nanos;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ValueFormat {

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 use std::{fmt, fs};
 
-use basalt_wire::text_encoding;
+use basalt_encoding::text_encoding;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use basalt_encoding::secret::random_text;
 use basalt_notify::attempt::Outcome;
 use basalt_notify::broker::config::MqttConfig;
 use basalt_transport::certificates::TrustRoots;
-use basalt_wire::secret::random_text;
 use bytes::Bytes;
 use rumqttc::{
     AsyncClient, ConnectionError, Event, MqttOptions, Packet, QoS, TlsConfiguration, Transport,

@@ -8,11 +8,11 @@ use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use basalt_encoding::text_encoding;
 use basalt_notify::attempt::Outcome;
 use basalt_notify::broker::RowChange;
 use basalt_notify::broker::config::PostgresConfig;
 use basalt_transport::certificates::TrustRoots;
-use basalt_wire::text_encoding;
 use bytes::Bytes;
 use serde_json::Value;
 use tokio::time::Instant;

@@ -2,7 +2,7 @@
 //! call needs, and when callers need none because they act on themselves. Policies are evaluated
 //! elsewhere.
 
-use basalt_wire::admin::error::{AdminError, Reason};
+use basalt_encoding::admin::error::{AdminError, Reason};
 
 use crate::policy::{Action, Verdict};
 use crate::providers::FederatedUser;

@@ -1,6 +1,6 @@
 //! The IAM store: users, groups, policies and access keys, and the permissions of federated users.
 //!
-//! Each is stored as a system value (`server/store/src/value.rs`) and updated by compare-and-swap.
+//! Each is stored as a system value (`server/storage/store/src/value.rs`) and updated by compare-and-swap.
 //! Secrets are encrypted at rest ([`keyring`]). Every core caches its lookups until something
 //! changes: [`cache`] says how a change takes effect everywhere before it is acknowledged.
 

@@ -8,11 +8,11 @@ use std::time::Duration;
 use basalt_config::environment::{Environment, Variable};
 use basalt_config::error::CommandError;
 use basalt_config::topology::ellipses::Pattern;
+use basalt_encoding::duration::parse_duration;
+use basalt_encoding::secret::Secret;
 use basalt_store::key_service::{KeyServiceCounters, KeyServiceError};
 use basalt_transport::certificates::{CertificateLoadError, ClientCertificate, TrustRoots};
 use basalt_transport::outbound::{Origin, masked};
-use basalt_wire::duration::parse_duration;
-use basalt_wire::secret::Secret;
 use http::{HeaderValue, Uri};
 
 use crate::kes;

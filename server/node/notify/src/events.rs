@@ -13,11 +13,11 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use basalt_config::catalog::EVENT_TARGETS;
+use basalt_encoding::date::precise;
+use basalt_encoding::percent::encoded;
 use basalt_engine::record::Etag;
 use basalt_engine::units::DeploymentId;
 use basalt_store::{Deleted, Deletion, Metadata, ObjectInfo, StorageClass, VersionName, Written};
-use basalt_wire::date::precise;
-use basalt_wire::percent::encoded;
 use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::{Value, json};

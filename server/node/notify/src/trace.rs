@@ -12,7 +12,7 @@ mod subscribers;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use basalt_wire::percent::decode;
+use basalt_encoding::percent::decode;
 use http::{Method, Version};
 
 pub use api_names::name_of_call;

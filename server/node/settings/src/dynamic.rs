@@ -13,11 +13,11 @@ use basalt_config::parse::{is_on, parse_or_warn};
 use basalt_config::stored::Stored;
 use basalt_config::topology::storage_class::StorageClasses;
 use basalt_config::{catalog, scrub};
+use basalt_encoding::allowed_origins::Origins;
 use basalt_engine::drive::ScrubRate;
 use basalt_iam::providers::Providers;
 use basalt_notify::webhook::{self, Target};
 use basalt_store::{ClassParity, compression};
-use basalt_wire::allowed_origins::Origins;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DynamicConfig {

@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use basalt_config::environment::Environment;
 use basalt_config::stored::{SecretCipher, Stored, text};
+use basalt_encoding::secret::Secret;
 use basalt_engine::seam::{Clock, Moment, Random};
 use basalt_iam::identity::stored_settings::{
     CURRENT, Error, HISTORY, HistoryEntry, Result, decode, load_stored_settings, name_of,
@@ -24,7 +25,6 @@ use basalt_iam::identity::stored_settings::{
 use basalt_iam::identity::{self, Identities};
 use basalt_notify::webhook::{Destination, Target};
 use basalt_store::Store;
-use basalt_wire::secret::Secret;
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, join};
 

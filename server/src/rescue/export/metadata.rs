@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
 
+use basalt_encoding::date;
 use basalt_engine::record::RetentionMode;
 use basalt_store::StorageClass;
-use basalt_wire::date;
 use serde_json::json;
 
 use super::directory::Directory;

@@ -8,7 +8,7 @@
 
 use std::fmt;
 
-use basalt_wire::hex::hex_into;
+use basalt_encoding::hex::hex_into;
 use sha2::{Digest, Sha256};
 
 use super::directory::OWN;

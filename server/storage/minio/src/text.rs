@@ -1,12 +1,12 @@
 //! Hexadecimal, base64, UUIDs and times, as MinIO's files spell them.
 
-use basalt_wire::percent::hex_digit;
+use basalt_encoding::percent::hex_digit;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 
 pub(crate) fn hex(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(2 * bytes.len() + 4);
-    basalt_wire::hex::hex_into(bytes, &mut text);
+    basalt_encoding::hex::hex_into(bytes, &mut text);
     text
 }
 
@@ -34,5 +34,5 @@ pub fn parse_uuid(text: &str) -> Option<[u8; 16]> {
 
 /// Times before 1970 become 0.
 pub(crate) fn parse_time_ns(text: &str) -> Option<u64> {
-    basalt_wire::date::parse_iso_ns(text)?.max(0).try_into().ok()
+    basalt_encoding::date::parse_iso_ns(text)?.max(0).try_into().ok()
 }

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::sync::{Arc, OnceLock};
 
-use basalt_wire::{date, percent};
+use basalt_encoding::{date, percent};
 use bytes::Bytes;
 
 use crate::keys::{Context, Envelope, SealedDataKey, hmac};

@@ -34,7 +34,7 @@ impl<S> Layer<S> {
         Layer(self.0.layer(state))
     }
 
-    /// As [`Self::layer`], for a layer of `basalt-erasure`.
+    /// As [`Self::layer`], for a layer of `basalt-sets`.
     pub(crate) fn lower_layer<T>(&self, state: &Rc<T>) -> Handle<T> {
         self.0.layer(state)
     }

@@ -1,7 +1,7 @@
 //! Buckets, objects, versions and multipart uploads on erasure sets, independent of HTTP.
 //! The code runs on one core, over a runtime and a mailbox that the simulator can replace.
 //!
-//! [`Store`] builds the layers of `basalt-erasure` and those below, and returns their handles, as in
+//! [`Store`] builds the layers of `basalt-sets` and those below, and returns their handles, as in
 //! `store.objects().put(..)`.
 //! Each layer owns its state and uses only layers that are listed before it.
 //!
@@ -16,7 +16,7 @@
 //! | [`Objects`], [`Uploads`] | PUT, GET, DELETE and metadata updates; multipart uploads |
 //! | [`catalog::CatalogRecords`] | the records of the buckets' table catalogs |
 //!
-//! This crate re-exports `basalt-erasure`, whose types are part of its interface. Above it is
+//! This crate re-exports `basalt-sets`, whose types are part of its interface. Above it is
 //! `basalt-jobs`. Most items that are public only inside a layer's module exist for that crate.
 //!
 //! Large entry points return boxed futures, because the body of an `async fn` is compiled again in
@@ -41,7 +41,7 @@ mod tests;
 pub mod upload;
 mod value;
 
-pub use basalt_erasure::*;
+pub use basalt_sets::*;
 pub use bucket::parts::PartUsage;
 pub use bucket::setting_table::BucketSetting;
 pub use bucket::watch::BucketWatch;

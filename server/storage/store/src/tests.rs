@@ -1,4 +1,4 @@
-//! Tests of the layers in `basalt-erasure` that need a whole store.
+//! Tests of the layers in `basalt-sets` that need a whole store.
 
 mod cluster_records;
 mod delegation;

@@ -1,8 +1,8 @@
 //! Tests that users and policies imported from MinIO keep exactly their permissions.
 
+use basalt_encoding::percent::encoded;
 use basalt_s3::auth::users::Credentials;
 use basalt_s3::testing::TestRequest;
-use basalt_wire::percent::encoded;
 
 use super::*;
 

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use basalt_encoding::admin::encryption;
 use basalt_fixture::admin::request;
 use basalt_s3::testing::{Pipe, TestRequest, sha256_hex};
-use basalt_wire::admin::encryption;
 
 use super::*;
 

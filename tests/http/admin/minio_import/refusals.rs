@@ -1,11 +1,11 @@
 //! What prevents a takeover is named, and nothing is imported.
 
 use basalt_admin::minio_import::Error;
+use basalt_encoding::admin::encryption::encrypt_admin_body_fast;
 use basalt_fixture::world::World;
 use basalt_minio::DriveId;
 use basalt_minio::system::testing::binary;
 use basalt_s3::testing::ACCESS;
-use basalt_wire::admin::encryption::encrypt_admin_body_fast;
 use serde_json::{Value, json};
 
 use super::{ARN, Minio, SECRET, TRANSITION, VERSIONED, items, policy, replication, restricted_by};

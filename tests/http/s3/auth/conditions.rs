@@ -1,10 +1,10 @@
 //! Condition keys for conditional writes, and for clients behind trusted proxies.
 
+use basalt_encoding::trusted_proxies::TrustedProxies;
 use basalt_fixture::form::TestForm;
 use basalt_fixture::requests::{begin, put_part};
 use basalt_fixture::world::{World, etag, world};
 use basalt_s3::testing::tarballs::tar;
-use basalt_wire::trusted_proxies::TrustedProxies;
 
 /// Allows everything on objects to everybody, but for requests that meet the condition.
 fn deny_if(world: &World, condition: &str) {

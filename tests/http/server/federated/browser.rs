@@ -1,8 +1,8 @@
 //! Tests browser sign-in, including callbacks that belong to another browser.
 
+use basalt_encoding::public_url::PublicUrl;
 use basalt_engine::seam::Clock;
 use basalt_iam::providers::openid::Attempt;
-use basalt_wire::public_url::PublicUrl;
 
 use super::providers;
 use super::*;

@@ -43,7 +43,7 @@ fn with_directory(world: &World) {
 fn sign_in_by(world: &World, name: &str, password: &str) -> Response {
     let encoded = |text: &str| {
         let mut out = Vec::new();
-        basalt_wire::percent::encode_into(text.as_bytes(), false, &mut out);
+        basalt_encoding::percent::encode_into(text.as_bytes(), false, &mut out);
         String::from_utf8(out).expect("ASCII")
     };
     let form = format!(

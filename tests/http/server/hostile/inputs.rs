@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 
-use basalt_wire::fuzz::FuzzRng;
+use basalt_encoding::fuzz::FuzzRng;
 use serde_json::Value;
 
 use super::source::Names;

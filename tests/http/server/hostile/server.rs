@@ -4,6 +4,7 @@ use std::cell::OnceCell;
 use std::time::Duration;
 
 use basalt_cluster::runner::{Ownership, Runner};
+use basalt_encoding::date;
 use basalt_engine::seam::Clock;
 use basalt_engine::sim::RunEnd;
 use basalt_fixture::admin::{ROOT, put_text, send};
@@ -13,7 +14,6 @@ use basalt_fixture::world::{Response, World, plain};
 use basalt_s3::testing::{ACCESS, NOW_MS, SECRET, TestRequest};
 use basalt_store::testing::TestStore;
 use basalt_transport::outbound::{self, testing::response};
-use basalt_wire::date;
 
 use super::documents::{GROUP, LDAP, POLICY, PUBLIC, REPLICATION, TARGET, TIER, USER};
 use super::inputs::Inputs;

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use basalt_encoding::date;
 use basalt_fixture::world::etag;
 use basalt_s3::protocol::replication::{ETAG, MODIFIED};
 use basalt_transport::outbound::testing::response;
-use basalt_wire::date;
 
 use super::sending::{LOCK, TAGS, queued};
 use super::*;

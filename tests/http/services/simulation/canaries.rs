@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
+use basalt_encoding::date;
 use basalt_s3::protocol::replication::{MARKER, MODIFIED, REPLICA, REQUEST, STATUS};
 use basalt_s3::testing::TestRequest;
-use basalt_wire::date;
 use serde_json::Value;
 
 use super::checks::Check;

@@ -204,7 +204,7 @@ fn violation(
         context += &format!("  {operation}\n");
     }
     for Snapshot { site, versions, wall_ms, .. } in sites {
-        context += &format!("site {site} at {}:\n", basalt_wire::date::iso(*wall_ms));
+        context += &format!("site {site} at {}:\n", basalt_encoding::date::iso(*wall_ms));
         context.extend(versions.iter().map(|version| format!("  {version:?}\n")));
     }
     Violation { check, message: format!("{key}: {message}"), context }

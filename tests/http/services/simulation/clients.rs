@@ -1,13 +1,13 @@
 //! The workload. A client lists a key at its deployment, then writes the key or changes one of the
 //! listed versions. It records each operation in the history and never retries.
 
+use basalt_encoding::date;
 use basalt_engine::record::{Retention, RetentionMode};
 use basalt_engine::seam::Clock;
 use basalt_fixture::node::PART_BYTES_MIN;
 use basalt_fixture::world::{Response, crc32};
 use basalt_s3::protocol::lock::{hold_document, mode_name, retention_document};
 use basalt_s3::protocol::tagging;
-use basalt_wire::date;
 
 use super::history::{self, Action, Attributes, Content, Operation, Outcome};
 use super::options::Topology;

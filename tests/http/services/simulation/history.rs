@@ -113,7 +113,7 @@ impl fmt::Display for Operation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { number, site, version, action, epoch, began, wall_ms, .. } = self;
         let time = |moment: &Moment| Duration::from_nanos(moment.0);
-        let (began, wall) = (time(began), basalt_wire::date::precise(*wall_ms));
+        let (began, wall) = (time(began), basalt_encoding::date::precise(*wall_ms));
         write!(
             f,
             "#{number} {began:.3?} {wall} epoch {epoch} site {site}: {version} {action:?}: "

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use basalt_encoding::admin::encryption::encrypt_admin_body_fast;
 use basalt_engine::seam::{Clock, Random};
 use basalt_fixture::admin::Signer;
 use basalt_fixture::requests::WITH_LOCK;
@@ -11,7 +12,6 @@ use basalt_fixture::world::Response;
 use basalt_iam::identity::Address;
 use basalt_services::sites::calls::Call as SiteCall;
 use basalt_services::sites::join::{Introduction, invitations};
-use basalt_wire::admin::encryption::encrypt_admin_body_fast;
 use serde_json::{Value, json};
 
 use super::options::{Lifecycle, Topology};

@@ -1,9 +1,9 @@
 //! Reads a key's versions from a deployment through the S3 API.
 
+use basalt_encoding::date;
 use basalt_engine::record::{Retention, RetentionMode};
 use basalt_fixture::world::Response;
 use basalt_s3::xml;
-use basalt_wire::date;
 
 use super::history::{self, Attributes};
 use super::world::{Call, World, describe};

@@ -9,6 +9,7 @@ use basalt_cluster::positions::SetPositions;
 use basalt_cluster::runner::{Ownership, Runner, Setting};
 use basalt_cluster::workers::{self, SetWorkers};
 use basalt_config::pacing::{ExpiryPace, UploadExpiry};
+use basalt_encoding::date;
 use basalt_engine::level::FeatureLevel;
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::sim::SimRuntime;
@@ -21,7 +22,6 @@ use basalt_http::server::Server;
 use basalt_net::reachability::Reachability;
 use basalt_s3::testing::TestRequest;
 use basalt_store::testing::DRIVES;
-use basalt_wire::date;
 use futures_util::FutureExt;
 
 use super::canaries::Canary;

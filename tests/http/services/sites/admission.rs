@@ -99,7 +99,7 @@ fn only_site_credentials_may_sync_and_they_allow_no_administration() {
         sites.call_as(1, who, EXCHANGE, &question).is(403, "AccessDenied");
     }
     sites.call_as(1, site, EXCHANGE, br#"{"removed": [], "page": 0}"#).is(403, "AccessDenied");
-    let key = basalt_wire::admin::encryption::encrypt_admin_body_fast(site.1, b"{}");
+    let key = basalt_encoding::admin::encryption::encrypt_admin_body_fast(site.1, b"{}");
     sites.call_as(1, site, ("PUT", "add-service-account"), &key).is(403, "AccessDenied");
     sites.call_as(1, site, ("GET", "list-users"), b"").is(403, "AccessDenied");
     assert_eq!(sites.worlds[1].ask_as(site, "PUT", "/bucket", &[], b"").status, 403);

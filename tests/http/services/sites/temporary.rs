@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use aws_lc_rs::hmac;
 use basalt_cluster::runner::{Ownership, Runner};
+use basalt_encoding::admin::encryption::encrypt_admin_body_fast;
+use basalt_encoding::percent::encoded;
 use basalt_engine::seam::Clock;
 use basalt_fixture::admin::Signer;
 use basalt_fixture::world::{Response, World};
 use basalt_iam::identity::Holder;
 use basalt_iam::providers::ldap::testing::ACCOUNT;
 use basalt_s3::testing::{CAROL, TestRequest};
-use basalt_wire::admin::encryption::encrypt_admin_body_fast;
-use basalt_wire::percent::encoded;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use serde_json::{Value, json};

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use basalt_cluster::runner::{Ownership, Runner, Scope, Setting};
 use basalt_config::pacing::ExpiryPace;
+use basalt_encoding::date;
 use basalt_engine::seam::Clock;
 use basalt_engine::sim::WallSkew;
 use basalt_engine::units::SetIndex;
@@ -17,7 +18,6 @@ use basalt_services::lifecycle;
 use basalt_store::placement::assignment::Move;
 use basalt_store::testing::{DRIVES, TestStore, WALL_START_MS};
 use basalt_store::{DAY_MS, Store};
-use basalt_wire::date;
 
 use super::restore::restore;
 use super::{AS_IT_IS, Other, RULE, add, pass, with_other};

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use basalt_bench::load::{self, Load, Operation};
-use basalt_bench::s3::Access;
+use basalt_s3_client::Access;
 
 use crate::proc;
 use crate::s3::{Client, Credentials, Request};

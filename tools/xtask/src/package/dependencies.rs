@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::{VERSION, files, said};
 use crate::command;
 
-const CONSOLE: &str = "server/console";
+const CONSOLE: &str = "server/api/console";
 const LOCK_FILE: &str = "package-lock.json";
 /// How the names of files with terms begin.
 const TERMS: [&str; 5] = ["LICENSE", "LICENCE", "COPYING", "COPYRIGHT", "NOTICE"];

@@ -1,14 +1,14 @@
 //! Reports the caller's permissions, which consoles read before they show a page.
 
+use basalt_encoding::admin::call::Parameters;
+use basalt_encoding::date::iso;
+use basalt_encoding::secret::Secret;
 use basalt_engine::usage::Usage;
 use basalt_iam::admin_caller::AdminCaller;
 use basalt_iam::policy::Action;
 use basalt_s3::auth::Requester;
 use basalt_s3::error::S3Error;
 use basalt_store::{Bucket, Versioning};
-use basalt_wire::admin::call::Parameters;
-use basalt_wire::date::iso;
-use basalt_wire::secret::Secret;
 use serde_json::{Value, json};
 
 use super::AdminApi;

@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
+use basalt_encoding::admin::call::BodyFormat;
+use basalt_encoding::admin::encryption;
+use basalt_encoding::admin::error::{AdminError, Reason};
+use basalt_encoding::secret::Secret;
 use basalt_engine::seam::{Spawn, SpawnBlocking};
 use basalt_s3::error::S3Error;
 use basalt_s3::limits::timeouts::ConnectionWatchdog;
 use basalt_s3::protocol::body::{BodyExpectations, ChecksumScope, RequestBody};
 use basalt_s3::protocol::payload::Payload;
 use basalt_s3::protocol::response::{self, S3Response};
-use basalt_wire::admin::call::BodyFormat;
-use basalt_wire::admin::encryption;
-use basalt_wire::admin::error::{AdminError, Reason};
-use basalt_wire::secret::Secret;
 use bytes::Bytes;
 use futures_channel::oneshot;
 use http::header::CONTENT_TYPE;

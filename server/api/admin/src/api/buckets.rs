@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use basalt_encoding::secret::Secret;
 use basalt_notify::events::{Kind, Version};
 use basalt_s3::bucket::lifecycle::document;
 use basalt_s3::bucket::versioning;
@@ -14,7 +15,6 @@ use basalt_s3::protocol::request::check_bucket_name;
 use basalt_s3::protocol::response::S3Response;
 use basalt_s3::xml;
 use basalt_store::{Bucket, BucketSetting, Versioning};
-use basalt_wire::secret::Secret;
 use http::HeaderMap;
 
 use super::AdminApi;

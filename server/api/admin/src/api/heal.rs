@@ -1,9 +1,9 @@
 //! Parses a heal request from its path, query and body.
 
+use basalt_encoding::admin::call::BodyFormat;
+use basalt_encoding::admin::error::{AdminError, Reason};
 use basalt_engine::units::OBJECT_KEY_BYTES_MAX;
 use basalt_s3::protocol::target::{Query, Target};
-use basalt_wire::admin::call::BodyFormat;
-use basalt_wire::admin::error::{AdminError, Reason};
 
 use crate::status::heal_sequence::{HealSequenceRequest, Options, Step};
 

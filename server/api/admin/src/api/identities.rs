@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use basalt_encoding::secret::Secret;
 use basalt_iam::admin_caller::AdminCaller;
 use basalt_s3::error::S3Error;
 use basalt_s3::protocol::response::S3Response;
 use basalt_s3::protocol::target::Query;
-use basalt_wire::secret::Secret;
 use http::StatusCode;
 
 use super::memory::Turn;

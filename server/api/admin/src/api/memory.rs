@@ -4,11 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use basalt_encoding::admin::error::{AdminError, Reason};
 use basalt_engine::seam::Clock;
 use basalt_s3::error::S3Error;
 use basalt_s3::protocol::target::Query;
 use basalt_store::shared_memory::Charge;
-use basalt_wire::admin::error::{AdminError, Reason};
 use futures_util::lock::{Mutex, OwnedMutexGuard};
 
 use super::AdminApi;

@@ -1,13 +1,13 @@
 //! `mc admin decommission start` and `cancel`, `mc admin rebalance`, and `basalt admin reshape`.
 
 use basalt_config::topology::storage_class::StorageClasses;
+use basalt_encoding::admin::call::Parameters;
+use basalt_encoding::admin::error::{AdminError, Reason};
 use basalt_engine::units::SetIndex;
 use basalt_iam::policy::Action;
 use basalt_jobs::{Jobs, PoolError};
 use basalt_s3::error::S3Error;
 use basalt_store::Error;
-use basalt_wire::admin::call::Parameters;
-use basalt_wire::admin::error::{AdminError, Reason};
 
 use super::AdminApi;
 use crate::route::PoolCall;

@@ -1,9 +1,9 @@
 //! Handles admin API calls for server settings, including identity providers.
 
+use basalt_encoding::secret::Secret;
 use basalt_s3::error::S3Error;
 use basalt_s3::protocol::response::S3Response;
 use basalt_s3::protocol::target::Query;
-use basalt_wire::secret::Secret;
 use http::{HeaderName, HeaderValue};
 
 use super::{AdminApi, parameters};

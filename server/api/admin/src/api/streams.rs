@@ -4,6 +4,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use basalt_encoding::duration::nanos;
 use basalt_engine::seam::Clock;
 use basalt_iam::policy::Action;
 use basalt_net::wire::message::StreamBatch;
@@ -11,7 +12,6 @@ use basalt_notify::subscription::unsent_lines;
 use basalt_s3::error::S3Error;
 use basalt_s3::protocol::response::{self, S3Response, S3ResponseBody};
 use basalt_store::shared_memory::Purpose;
-use basalt_wire::duration::nanos;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use http::Response;

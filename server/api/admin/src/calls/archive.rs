@@ -3,7 +3,7 @@
 
 use std::io::{Cursor, Read, Write};
 
-use basalt_wire::admin::error::{AdminError, Reason};
+use basalt_encoding::admin::error::{AdminError, Reason};
 use zip::write::SimpleFileOptions;
 use zip::{ZipArchive, ZipWriter};
 

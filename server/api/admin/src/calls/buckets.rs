@@ -4,9 +4,9 @@
 
 use std::collections::BTreeMap;
 
+use basalt_encoding::admin::call::BodyFormat;
 use basalt_iam::policy::Action;
 use basalt_store::BucketSetting;
-use basalt_wire::admin::call::BodyFormat;
 use serde::Serialize;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

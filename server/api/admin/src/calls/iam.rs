@@ -15,14 +15,14 @@ pub(crate) mod users;
 use std::io;
 use std::sync::Arc;
 
+use basalt_encoding::admin::call::{BodyFormat, Parameters};
+use basalt_encoding::admin::error::{AdminError, Reason};
+use basalt_encoding::secret::Secret;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::SpawnBlocking;
 use basalt_iam::admin_caller::AdminCaller;
 use basalt_iam::identity::{self, IamRecord, Identities, IdentityUpdateError, Records};
 use basalt_iam::policy::{Action, Json, combined};
-use basalt_wire::admin::call::{BodyFormat, Parameters};
-use basalt_wire::admin::error::{AdminError, Reason};
-use basalt_wire::secret::Secret;
 use serde::de::DeserializeOwned;
 
 use super::listing::{self, ListingMemory};

@@ -4,6 +4,8 @@
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
+use basalt_encoding::admin::call::Parameters;
+use basalt_encoding::admin::error::{AdminError, Reason};
 use basalt_iam::admin_caller::AdminCaller;
 use basalt_iam::identity::{self, Identities};
 use basalt_iam::policy::Action;
@@ -11,8 +13,6 @@ use basalt_store::Keyring;
 use basalt_store::key_service::{
     KeyService, KeyServiceCounters, KeyServiceError, KeyServiceErrorKind, LATENCY_BOUNDS_MS,
 };
-use basalt_wire::admin::call::Parameters;
-use basalt_wire::admin::error::{AdminError, Reason};
 use serde_json::{Value, json};
 
 use super::iam::Error;

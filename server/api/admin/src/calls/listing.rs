@@ -3,8 +3,8 @@
 
 use std::cell::RefCell;
 
+use basalt_encoding::admin::error::{AdminError, Reason};
 use basalt_store::shared_memory::{Charge, Purpose, SharedMemory};
-use basalt_wire::admin::error::{AdminError, Reason};
 use serde::Serialize;
 
 /// The text, and its encrypted or compressed copy.

@@ -4,12 +4,12 @@
 use basalt_config::catalog::{COMMENT, Section};
 use basalt_config::environment::Environment;
 use basalt_config::stored::Stored;
+use basalt_encoding::admin::call::BodyFormat;
+use basalt_encoding::admin::error::{AdminError, Reason};
 use basalt_iam::admin_caller::AdminCaller;
 use basalt_iam::policy::Action;
 use basalt_iam::providers::Providers;
 use basalt_settings::Settings;
-use basalt_wire::admin::call::BodyFormat;
-use basalt_wire::admin::error::{AdminError, Reason};
 use serde_json::{Value, json};
 
 use super::settings::Error;

@@ -1,6 +1,6 @@
 //! The JSON format of bucket quotas in the admin API.
 
-use basalt_wire::admin::error::{AdminError, Reason};
+use basalt_encoding::admin::error::{AdminError, Reason};
 use serde::{Deserialize, Serialize};
 
 /// The quota document. Missing fields are zero, and zero means unlimited.

@@ -2,15 +2,15 @@
 
 use basalt_config::catalog::{Section, Setting, subsystems};
 use basalt_config::stored::text::{find_setting, unknown};
+use basalt_encoding::admin::call::{BodyFormat, Parameters};
+use basalt_encoding::admin::error::{AdminError, Reason};
+use basalt_encoding::date::iso;
+use basalt_encoding::text_encoding;
 use basalt_iam::admin_caller::AdminCaller;
 use basalt_iam::identity::stored_settings::Error as Unset;
 use basalt_iam::policy::Action;
 use basalt_notify::webhook::Target;
 use basalt_settings::Settings;
-use basalt_wire::admin::call::{BodyFormat, Parameters};
-use basalt_wire::admin::error::{AdminError, Reason};
-use basalt_wire::date::iso;
-use basalt_wire::text_encoding;
 use serde_json::json;
 
 use BodyFormat::{Nothing, Plain, Sealed};

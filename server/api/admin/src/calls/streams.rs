@@ -1,11 +1,11 @@
 //! Filters and formats the live streams from all nodes: requests (`mc admin trace`) and the log
 //! (`mc admin logs`).
 
+use basalt_encoding::admin::call::Parameters;
+use basalt_encoding::admin::error::{AdminError, Reason};
+use basalt_encoding::duration::nanos;
 use basalt_iam::policy::Action;
 use basalt_net::wire::message::{StreamBatch, Topic, TraceStreamFilter};
-use basalt_wire::admin::call::Parameters;
-use basalt_wire::admin::error::{AdminError, Reason};
-use basalt_wire::duration::nanos;
 use serde_json::Value;
 
 /// What the log can be held to; any other word means all of it, as `minio` does: every line is the server's own. No line

@@ -3,11 +3,11 @@
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
+use basalt_encoding::admin::call::BodyFormat;
+use basalt_encoding::admin::error::{AdminError, Reason};
+use basalt_encoding::secret::Secret;
 use basalt_iam::identity::RemoteTarget;
 use basalt_iam::policy::Action;
-use basalt_wire::admin::call::BodyFormat;
-use basalt_wire::admin::error::{AdminError, Reason};
-use basalt_wire::secret::Secret;
 use serde::Deserialize;
 
 const USUAL_PAUSE_MAX: Duration = Duration::from_secs(60);

@@ -1,11 +1,11 @@
 //! Defines the admin calls for tiers and the JSON format of a tier.
 
+use basalt_encoding::admin::call::BodyFormat;
+use basalt_encoding::admin::error::{AdminError, Reason};
+use basalt_encoding::secret::Secret;
 use basalt_iam::identity::Tier;
 use basalt_iam::policy::Action;
 use basalt_jobs::TierUsage;
-use basalt_wire::admin::call::BodyFormat;
-use basalt_wire::admin::error::{AdminError, Reason};
-use basalt_wire::secret::Secret;
 use serde::Deserialize;
 use serde_json::{Value, json};
 

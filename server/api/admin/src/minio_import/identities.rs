@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use basalt_encoding::secret::Secret;
 use basalt_iam::identity::{AccessKey, DirectoryEntry, Group, NamedPolicy, User};
 use basalt_iam::policy::{BUILTIN, Json, PolicyOwner};
 use basalt_iam::providers::ldap::Dn;
 use basalt_iam::providers::{FederatedUser, Providers};
 use basalt_minio::system::iam::{Credentials, Documents, ServiceAccount};
-use basalt_wire::secret::Secret;
 
 use super::Setup;
 use super::findings::Findings;

@@ -1,7 +1,7 @@
 //! Reports the imported policies that would not decide as they did in MinIO.
 
+use basalt_encoding::trusted_proxies::TrustedProxies;
 use basalt_iam::policy::{MinioDifference, PolicyOwner, minio_differences};
-use basalt_wire::trusted_proxies::TrustedProxies;
 
 use super::Setup;
 use super::findings::Findings;

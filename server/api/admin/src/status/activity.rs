@@ -7,11 +7,11 @@ use std::rc::Rc;
 
 use basalt_cluster::layout::DeploymentInventory;
 use basalt_cluster::peers::nodes::Nodes;
+use basalt_encoding::date::precise;
 use basalt_engine::seam::Clock;
 use basalt_notify::webhook::{self, WebhookStatus};
 use basalt_store::compression::CompressionCounts;
 use basalt_store::{LastError, TierStats};
-use basalt_wire::date::precise;
 use futures_util::future::{join, join_all};
 use serde_json::{Value, json};
 

@@ -3,9 +3,9 @@
 
 use basalt_cluster::activation;
 use basalt_cluster::clock::lone;
+use basalt_encoding::date::precise;
 use basalt_engine::seam::{Clock, WallMs};
 use basalt_store::{Error, Result};
-use basalt_wire::date::precise;
 use serde_json::{Value, json};
 
 use super::ClusterStatus;

@@ -6,6 +6,8 @@
 use std::time::Duration;
 
 use basalt_cluster::layout::DeploymentInventory;
+use basalt_encoding::admin::call::Parameters;
+use basalt_encoding::admin::error::{AdminError, Reason};
 use basalt_engine::seam::Clock;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::OBJECT_KEY_BYTES_MAX;
@@ -13,8 +15,6 @@ use basalt_jobs::Jobs;
 use basalt_jobs::redundancy::{Finding, Redundancy};
 use basalt_store::version::VersionName;
 use basalt_store::{Error, ListVersions, ListedVersion, Result, Store, VersionsFrom};
-use basalt_wire::admin::call::Parameters;
-use basalt_wire::admin::error::{AdminError, Reason};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use bytes::Bytes;

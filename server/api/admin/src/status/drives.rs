@@ -3,9 +3,9 @@
 use basalt_cluster::health::progress::Progress;
 use basalt_cluster::health::{DriveState, SetState, state_of};
 use basalt_cluster::layout::DeploymentInventory;
+use basalt_encoding::date::iso;
 use basalt_engine::request::DriveStatus;
 use basalt_engine::units::{DriveIndex, SetIndex};
-use basalt_wire::date::iso;
 use serde_json::{Value, json};
 
 pub(crate) fn used_bytes(status: &DriveStatus) -> u64 {

@@ -9,12 +9,12 @@
 use std::time::Duration;
 
 use basalt_cluster::layout::DeploymentInventory;
+use basalt_encoding::date::iso;
 use basalt_engine::seam::{Clock, Random};
 use basalt_jobs::Jobs;
 use basalt_jobs::examine::{Drives, ExamineOptions, ExamineReport, Health};
 use basalt_store::version::VersionName;
 use basalt_store::{Error, ListVersions, ListedVersion, Result, Store, VersionsFrom};
-use basalt_wire::date::iso;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt};

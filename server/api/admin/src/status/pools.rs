@@ -4,13 +4,13 @@ use std::ops::Range;
 
 use basalt_cluster::health::SetState;
 use basalt_cluster::layout::DeploymentInventory;
+use basalt_encoding::admin::call::Parameters;
+use basalt_encoding::admin::error::{AdminError, Reason};
+use basalt_encoding::date::iso;
 use basalt_engine::request::DriveStatus;
 use basalt_engine::seam::WallMs;
 use basalt_engine::units::SetIndex;
 use basalt_store::placement::assignment::control::{Decommission, Phase};
-use basalt_wire::admin::call::Parameters;
-use basalt_wire::admin::error::{AdminError, Reason};
-use basalt_wire::date::iso;
 use serde_json::{Value, json};
 
 use super::rebalance::RebalanceInputs;

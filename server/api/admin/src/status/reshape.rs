@@ -2,9 +2,9 @@
 
 use basalt_cluster::reshape::ReshapeRequest;
 use basalt_config::topology::storage_class::StorageClasses;
+use basalt_encoding::admin::call::Parameters;
+use basalt_encoding::admin::error::{AdminError, Reason};
 use basalt_store::Result;
-use basalt_wire::admin::call::Parameters;
-use basalt_wire::admin::error::{AdminError, Reason};
 use serde_json::Value;
 
 use super::ClusterStatus;

@@ -3,8 +3,8 @@
 
 use basalt_cluster::health::SetState;
 use basalt_cluster::layout::DeploymentInventory;
+use basalt_encoding::date::precise;
 use basalt_engine::seam::WallMs;
-use basalt_wire::date::precise;
 use serde_json::{Value, json};
 
 use crate::metrics::usage_scanner::Cycles;

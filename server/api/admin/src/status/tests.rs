@@ -5,13 +5,13 @@ use basalt_cluster::health::testing::{drawn, set};
 use basalt_cluster::layout::DeploymentInventory;
 use basalt_cluster::layout::testing::places;
 use basalt_cluster::peers::nodes::NodeState;
+use basalt_encoding::admin::call;
 use basalt_engine::seam::WallMs;
 use basalt_engine::units::{DeploymentId, Incarnation, SetIndex};
 use basalt_engine::usage::Usage;
 use basalt_net::node::NodeIndex;
 use basalt_net::wire::message::Description;
 use basalt_store::{Bucket, Versioning, VersioningExclusions};
-use basalt_wire::admin::call;
 use serde_json::{Value, json};
 
 use super::usage_cache::{self, UsageCache};
@@ -223,8 +223,11 @@ fn scanner_cycles_and_drives_are_reported_only_for_the_requested_nodes() {
     };
     let here = &report_of(&cycles, "n0:9000")["aggregated"]["scanner"];
     assert_eq!(here["current_cycle"], 21);
-    assert_eq!(here["current_started"], basalt_wire::date::precise(3000));
-    assert_eq!(here["cycle_complete_times"], json!([1000, 2000].map(basalt_wire::date::precise)));
+    assert_eq!(here["current_started"], basalt_encoding::date::precise(3000));
+    assert_eq!(
+        here["cycle_complete_times"],
+        json!([1000, 2000].map(basalt_encoding::date::precise))
+    );
     let between = report_of(&Cycles { is_under_way: false, ..cycles.clone() }, "n0:9000");
     assert_eq!(between["aggregated"]["scanner"]["current_cycle"], 0);
     let other = report_of(&cycles, "n1:9000");
@@ -290,9 +293,9 @@ fn a_bucket_is_up_to_date_on_the_sets_that_answer() {
     };
     let report = scanner::of_bucket(&places(2), &sets, &cycles, WallMs(1000));
     assert_eq!(report[0]["Cycle"], 20);
-    assert_eq!(report[0]["LastStarted"], basalt_wire::date::precise(800));
-    assert_eq!(report[0]["Completed"][0], basalt_wire::date::precise(900));
-    assert_eq!(report[0]["LastUpdate"], basalt_wire::date::precise(1000));
+    assert_eq!(report[0]["LastStarted"], basalt_encoding::date::precise(800));
+    assert_eq!(report[0]["Completed"][0], basalt_encoding::date::precise(900));
+    assert_eq!(report[0]["LastUpdate"], basalt_encoding::date::precise(1000));
     assert_eq!(report[1]["LastUpdate"], usage::NEVER);
     assert_eq!((&report[1]["Pool"], &report[1]["Set"]), (&json!(1), &json!(1)));
 }

@@ -1,10 +1,10 @@
 //! Builds the `datausageinfo` response and the usage totals of other responses.
 
 use basalt_cluster::health::SetState;
+use basalt_encoding::date::iso;
 use basalt_engine::request::DriveStatus;
 use basalt_engine::usage::Usage;
 use basalt_store::Bucket;
-use basalt_wire::date::iso;
 use serde_json::{Map, Value, json};
 
 use super::drives;

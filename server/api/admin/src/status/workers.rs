@@ -2,8 +2,8 @@
 
 use basalt_cluster::layout::DeploymentInventory;
 use basalt_cluster::runner::WorkerStatus;
+use basalt_encoding::date::precise;
 use basalt_store::LastError;
-use basalt_wire::date::precise;
 use serde_json::{Value, json};
 
 pub(super) fn message(inventory: &DeploymentInventory, workers: &[WorkerStatus]) -> Value {

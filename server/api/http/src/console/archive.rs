@@ -11,11 +11,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use basalt_encoding::date;
+use basalt_encoding::percent::{decode, encoded};
 use basalt_engine::seam::Clock;
 use basalt_s3::error::S3Error;
 use basalt_s3::protocol::response::set;
-use basalt_wire::date;
-use basalt_wire::percent::{decode, encoded};
 use bytes::Bytes;
 use futures_util::stream;
 use http::header::CONTENT_TYPE;

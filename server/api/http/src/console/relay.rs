@@ -7,12 +7,12 @@
 //! never reaches the browser as Content-Type.
 
 use basalt_admin::route::AdminRoute;
+use basalt_encoding::admin::call::BodyFormat;
+use basalt_encoding::admin::{encryption, paths};
 use basalt_engine::seam::SpawnBlocking;
 use basalt_s3::error::{Code, S3Error};
 use basalt_s3::protocol::incoming::RawBody;
 use basalt_s3::protocol::response::set;
-use basalt_wire::admin::call::BodyFormat;
-use basalt_wire::admin::{encryption, paths};
 use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, USER_AGENT};
 use http::{HeaderMap, HeaderName, Method, Request, Uri};

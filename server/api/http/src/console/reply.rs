@@ -6,10 +6,10 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 
+use basalt_encoding::percent::encoded;
 use basalt_s3::error::S3Error;
 use basalt_s3::limits::timeouts::ConnectionWatchdog;
 use basalt_s3::protocol::response::{ResponseBodyError, set};
-use basalt_wire::percent::encoded;
 use bytes::Bytes;
 use futures_util::stream::{self, LocalBoxStream};
 use futures_util::{Stream, StreamExt, TryStreamExt};

@@ -12,7 +12,7 @@
 //! becomes invalid or gets a new secret. Creating a session requires the secret. Its start is
 //! derived from its expiry, so it also ends when the configured lifetime changes.
 
-use basalt_wire::secret::Secret;
+use basalt_encoding::secret::Secret;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use hmac::{Hmac, KeyInit, Mac};

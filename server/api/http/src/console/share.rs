@@ -4,12 +4,12 @@
 //! S3 URL is configured, a link therefore leads to the console and wraps a presigned URL, in the
 //! form that MinIO's console uses. That URL is served by this node, whichever host it names.
 
+use basalt_encoding::percent::decode;
 use basalt_iam::identity::LINK_LIFETIME_MS_MAX;
 use basalt_s3::error::{Code, S3Error};
 use basalt_s3::protocol::incoming::RawBody;
 use basalt_s3::protocol::response::set;
 use basalt_s3::protocol::target::Target;
-use basalt_wire::percent::decode;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use http::header::{CONTENT_TYPE, HOST};

@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
+use basalt_encoding::secret::Secret;
 use basalt_engine::seam::{Clock, Random, Spawn};
 use basalt_iam::identity::{TemporaryCredentials, User};
 use basalt_notify::trace::Signer;
 use basalt_s3::error::{Code, S3Error};
 use basalt_s3::protocol::target::Target;
-use basalt_wire::secret::Secret;
 use http::header::{COOKIE, SET_COOKIE};
 use http::{HeaderValue, StatusCode, Uri};
 use hyper::body::Incoming;

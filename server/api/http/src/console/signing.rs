@@ -1,15 +1,15 @@
 //! Signs requests and presigns URLs for a console user with signature version 4.
 
+use basalt_encoding::date;
+use basalt_encoding::hex::hex_into;
+use basalt_encoding::percent::encoded;
+use basalt_encoding::secret::Secret;
 use basalt_engine::seam::Clock;
 use basalt_s3::error::S3Error;
 use basalt_s3::protocol::signature::sigv4::{
     ALGORITHM, Scope, SignedPartsV4, SigningKey, UNSIGNED_PAYLOAD,
 };
 use basalt_s3::protocol::target::Target;
-use basalt_wire::date;
-use basalt_wire::hex::hex_into;
-use basalt_wire::percent::encoded;
-use basalt_wire::secret::Secret;
 use http::header::HOST;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Uri};
 

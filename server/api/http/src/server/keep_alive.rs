@@ -8,13 +8,13 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
+use basalt_encoding::admin::paths;
+use basalt_encoding::xml::DECLARATION;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Clock, Random, Spawn};
 use basalt_s3::limits::timeouts::ConnectionWatchdog;
 use basalt_s3::protocol::keep_alive::KeepAlive;
 use basalt_s3::protocol::response::{self, S3Response, S3ResponseBody};
-use basalt_wire::admin::paths;
-use basalt_wire::xml::DECLARATION;
 use bytes::Bytes;
 use futures_channel::oneshot;
 use futures_util::future::{Either, LocalBoxFuture, pending, select};

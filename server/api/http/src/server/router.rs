@@ -7,6 +7,9 @@ use std::pin::pin;
 use std::rc::Rc;
 
 use basalt_admin::monitoring::MonitoringRequest;
+use basalt_encoding::admin::paths;
+use basalt_encoding::client_address::ClientAddress;
+use basalt_encoding::date;
 use basalt_engine::boxing::pin_in_place;
 use basalt_engine::seam::{Clock, Random};
 use basalt_notify::trace::redact;
@@ -19,9 +22,6 @@ use basalt_s3::protocol::keep_alive::KeepAlive;
 use basalt_s3::protocol::response::{self, S3Response, S3ResponseBody};
 use basalt_s3::protocol::target::Target;
 use basalt_s3::stats::InFlightRequest;
-use basalt_wire::admin::paths;
-use basalt_wire::client_address::ClientAddress;
-use basalt_wire::date;
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 use http::header::{

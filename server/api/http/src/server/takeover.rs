@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use basalt_cluster::takeover::gate::{Admission, Gate, WritePermit};
+use basalt_encoding::admin::paths;
 use basalt_engine::seam::Clock;
 use basalt_s3::error::{Code, S3Error};
-use basalt_wire::admin::paths;
 use http::{HeaderMap, Method, Uri};
 
 use super::Server;

@@ -6,6 +6,7 @@
 //! console follows the same steps and keeps the encrypted state in its page.
 
 use basalt_config::stored::SecretCipher;
+use basalt_encoding::secret::Secret;
 use basalt_engine::seam::Clock;
 use basalt_iam::identity::{Keys, TemporaryCredentials};
 use basalt_iam::providers::FederatedUser;
@@ -14,7 +15,6 @@ use basalt_s3::auth::Arrival;
 use basalt_s3::error::{Code, S3Error};
 use basalt_s3::protocol::response::{self, S3Response};
 use basalt_s3::protocol::target::{Query, Target};
-use basalt_wire::secret::Secret;
 use http::header::{COOKIE, SET_COOKIE};
 use http::{HeaderMap, Method, Uri};
 

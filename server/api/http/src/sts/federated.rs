@@ -64,7 +64,7 @@ impl TokenService {
         let seconds = ends_ms.saturating_sub(now_ms) / 1000;
         let seconds = seconds.min(wanted.seconds.unwrap_or(SECONDS_MAX));
         let made = self.make_for(&federated_user, seconds, &wanted, arrival).await?;
-        let more = |xml: &mut basalt_wire::xml::Writer| {
+        let more = |xml: &mut basalt_encoding::xml::Writer| {
             assumed_user(xml);
             xml.text(of_subject, federated_user.source.subject());
         };

@@ -1,13 +1,13 @@
 //! Renders the browser sign-in pages. They run no scripts, load no resources, and cannot be cached
 //! or framed. Each has a unique origin, so an HTML object cannot open and read it.
 
+use basalt_encoding::date::iso;
+use basalt_encoding::percent::encoded;
 use basalt_iam::identity::TemporaryCredentials;
 use basalt_iam::providers::openid::Provider;
 use basalt_iam::providers::{ClaimValue, FederatedUser};
 use basalt_s3::error::S3Error;
 use basalt_s3::protocol::response::{self, S3Response};
-use basalt_wire::date::iso;
-use basalt_wire::percent::encoded;
 use http::StatusCode;
 use http::header::{
     CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, LOCATION, REFERRER_POLICY,

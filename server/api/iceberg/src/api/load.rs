@@ -1,9 +1,9 @@
 //! The responses that carry a table's or view's metadata, and the credentials that come with a table.
 
+use basalt_encoding::hex::hex_into;
 use basalt_engine::seam::Clock;
 use basalt_iam::policy::Action;
 use basalt_s3::protocol::response::{self, S3Response};
-use basalt_wire::hex::hex_into;
 use http::StatusCode;
 use http::header::{ETAG, IF_NONE_MATCH};
 use serde_json::{Value, json};

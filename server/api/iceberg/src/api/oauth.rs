@@ -88,6 +88,6 @@ fn credentials(form: &Query, headers: &HeaderMap) -> Vec<(String, String)> {
     let Some((id, secret)) = pair.as_deref().and_then(|pair| pair.split_once(':')) else {
         return Vec::new();
     };
-    let decode = |text| basalt_wire::percent::decode(text, true);
+    let decode = |text| basalt_encoding::percent::decode(text, true);
     [(id.to_owned(), secret.to_owned())].into_iter().chain(decode(id).zip(decode(secret))).collect()
 }

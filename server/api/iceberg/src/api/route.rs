@@ -1,7 +1,7 @@
 //! The table of endpoints, and the names that a request's path carries.
 
+use basalt_encoding::percent::{decode, encoded};
 use basalt_s3::protocol::target::{Query, Target};
-use basalt_wire::percent::{decode, encoded};
 use http::{Method, Uri};
 
 use crate::error::{ErrorKind, Result, invalid};

@@ -27,7 +27,9 @@ impl Collector for Names {
         };
         self.0.insert(crc64(name.as_bytes()));
         if name.contains('%') {
-            self.0.extend(basalt_wire::percent::decode(name, false).map(|it| crc64(it.as_bytes())));
+            self.0.extend(
+                basalt_encoding::percent::decode(name, false).map(|it| crc64(it.as_bytes())),
+            );
         }
     }
 

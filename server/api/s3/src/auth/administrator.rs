@@ -1,10 +1,10 @@
 //! Authenticates admin API callers by an ordinary header signature. Each action is then authorized
 //! against the caller's policies.
 
+use basalt_encoding::secret::Secret;
 use basalt_iam::admin_caller::{ActionDetails, AdminCaller};
 use basalt_iam::policy::{Action, ConditionValue, Name, Resource, Verdict};
 use basalt_notify::trace::Signer;
-use basalt_wire::secret::Secret;
 
 use super::conditions::Arrival;
 use super::decision::{Requester, new_requester};

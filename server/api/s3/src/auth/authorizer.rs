@@ -3,11 +3,11 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
+use basalt_encoding::trusted_proxies::TrustedProxies;
 use basalt_iam::identity::Identities;
 use basalt_notify::trace::Signer;
 use basalt_settings::Compat;
 use basalt_store::Store;
-use basalt_wire::trusted_proxies::TrustedProxies;
 use http::HeaderMap;
 
 use super::policy_cache::PolicyCache;

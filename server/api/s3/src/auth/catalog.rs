@@ -6,13 +6,13 @@
 
 use std::net::Ipv4Addr;
 
+use basalt_encoding::hex::hex_into;
 use basalt_engine::node_clock::Clients;
 use basalt_engine::seam::{Clock, SpawnBlocking};
 use basalt_iam::identity::{Delegator, TableGrant, TemporaryCredentials, is_own_access_token};
 use basalt_iam::policy::{Action, Caller, FolderRequest, Policy, TableRequest, Verdict};
 use basalt_notify::trace::Signer;
 use basalt_store::BucketSetting;
-use basalt_wire::hex::hex_into;
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use sha2::{Digest, Sha256};

@@ -4,11 +4,11 @@
 
 use std::net::IpAddr;
 
+use basalt_encoding::date;
 use basalt_engine::node_clock::{Clients, Times};
 use basalt_engine::seam::{Clock, WallMs};
 use basalt_iam::policy::{Caller, ConditionValue, ConditionValues, Key, Name};
 use basalt_store::{Condition, DAY_MS, Tags};
-use basalt_wire::date;
 use http::HeaderMap;
 use http::request::Parts;
 

@@ -1,9 +1,9 @@
 //! Looks up the stored identity for a request's access key. The lookup precedes signature
 //! verification, which needs the secret.
 
+use basalt_encoding::secret::Secret;
 use basalt_engine::seam::Clock;
 use basalt_iam::policy::is_user_name;
-use basalt_wire::secret::Secret;
 
 use super::authorizer::Authorizer;
 use super::users::ClaimedIdentity;

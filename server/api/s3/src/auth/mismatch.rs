@@ -6,7 +6,7 @@
 
 use std::fmt::Write;
 
-use basalt_wire::date;
+use basalt_encoding::date;
 
 use super::SKEW_MS_MAX;
 use crate::error::{Code, S3Error};

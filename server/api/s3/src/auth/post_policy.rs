@@ -59,7 +59,7 @@ impl PostPolicy {
         let expires_ms = OffsetDateTime::parse(expiration, &Iso8601::PARSING)
             .map(OffsetDateTime::unix_timestamp_nanos)
             .ok()
-            .or_else(|| basalt_wire::date::parse_iso_ns(expiration))
+            .or_else(|| basalt_encoding::date::parse_iso_ns(expiration))
             .map(|ns| ns / 1_000_000)
             .ok_or_else(|| invalid(&format!("Invalid 'expiration' value: '{expiration}'")))?;
         let listed = root.get("conditions").ok_or_else(|| invalid("Policy missing conditions."))?;

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::fmt::Display;
 
-use basalt_wire::date;
+use basalt_encoding::date;
 use http::HeaderMap;
 
 use super::denied;

@@ -3,8 +3,8 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 
+use basalt_encoding::trusted_proxies::names_client;
 use basalt_iam::policy::Policy;
-use basalt_wire::trusted_proxies::names_client;
 use http::HeaderMap;
 
 use super::authorizer::Authorizer;

@@ -4,10 +4,10 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
+use basalt_encoding::secret::Secret;
 use basalt_iam::identity::{FileUsers, Rights, Subject};
 use basalt_iam::policy::ConditionValues;
 use basalt_iam::users_file::User;
-use basalt_wire::secret::Secret;
 
 use super::mismatch::unknown_key;
 use crate::error::{Code, S3Error};

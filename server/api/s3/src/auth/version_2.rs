@@ -1,6 +1,6 @@
 //! Authenticates signature version 2, which old clients use, as do some SDKs for presigned URLs.
 
-use basalt_wire::date;
+use basalt_encoding::date;
 use http::{HeaderMap, HeaderName, HeaderValue};
 
 use super::lookup::{TOKEN, session_token};

@@ -1,7 +1,7 @@
 //! Handles configuration that clients routinely query but that is never set here. It returns S3's
 //! "no such" codes or empty documents, and the fixed private ACL.
 
-use basalt_wire::xml::Writer;
+use basalt_encoding::xml::Writer;
 use bytes::Bytes;
 use http::{HeaderName, StatusCode};
 use http_body::Body;

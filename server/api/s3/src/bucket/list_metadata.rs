@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
+use basalt_encoding::date;
+use basalt_encoding::percent::encode_into;
+use basalt_encoding::xml::Writer;
 use basalt_engine::seam::Clock;
 use basalt_store::encryption::KEY_ARN;
 use basalt_store::{Encryption, ListedObject, Metadata, StorageClass, Tags};
-use basalt_wire::date;
-use basalt_wire::percent::encode_into;
-use basalt_wire::xml::Writer;
 
 use super::BucketApi;
 use crate::auth::{GET, GET_TAGS, Requester, RequiredPermission};

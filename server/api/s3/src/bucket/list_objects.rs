@@ -1,8 +1,8 @@
 //! Handles ListObjects and ListObjectsV2, which list a bucket's current objects.
 
+use basalt_encoding::percent::encode_into;
+use basalt_encoding::xml::Writer;
 use basalt_store::{List, ListFrom, Listed, ListedObject, Listing};
-use basalt_wire::percent::encode_into;
-use basalt_wire::xml::Writer;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use bytes::Bytes;
@@ -358,7 +358,7 @@ mod tests {
         let document = ListObjectsQuery::of(&plain, ListApiVersion::V1).expect("valid").document(
             &listing,
             &[],
-            basalt_wire::date::iso,
+            basalt_encoding::date::iso,
         );
         assert!(document.contains("<Key>a b&#x1;&lt;+/</Key>"), "{document}");
         assert!(document.contains("<NextMarker>p/</NextMarker>"), "{document}");
@@ -367,7 +367,7 @@ mod tests {
         let document = ListObjectsQuery::of(&encoded, ListApiVersion::V2).expect("valid").document(
             &listing,
             &[],
-            basalt_wire::date::iso,
+            basalt_encoding::date::iso,
         );
         assert!(document.contains("<Key>a%20b%01%3C%2B/</Key>"), "{document}");
         assert!(document.contains("<KeyCount>2</KeyCount>"), "{document}");

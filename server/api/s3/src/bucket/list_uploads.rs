@@ -1,11 +1,11 @@
 //! Handles ListMultipartUploads and ListParts.
 
+use basalt_encoding::date;
+use basalt_encoding::xml::Writer;
 use basalt_store::{
     ListUploads, ListedPart, ListedUpload, OpenUpload, PartListing, UploadChecksum, UploadListing,
     UploadsFrom,
 };
-use basalt_wire::date;
-use basalt_wire::xml::Writer;
 use bytes::Bytes;
 
 use super::list_objects::{NameEncoding, limit};

@@ -1,9 +1,9 @@
 //! ListObjectVersions: every version and delete marker, in order of keys, the newest of a key first.
 
+use basalt_encoding::xml::Writer;
 use basalt_store::{
     ListVersions, ListedObject, ListedVersion, VersionListing, VersionName, VersionsFrom,
 };
-use basalt_wire::xml::Writer;
 use bytes::Bytes;
 
 use super::list_metadata::ListedMetadata;

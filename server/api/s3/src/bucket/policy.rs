@@ -4,11 +4,11 @@
 //! Where S3 and MinIO respond differently to a PUT, MinIO's clients (`mc`, its consoles and SDKs)
 //! get MinIO's response. Authorization and the meaning of a policy never depend on the client.
 
+use basalt_encoding::text_encoding;
+use basalt_encoding::xml::Writer;
 use basalt_iam::policy::{
     AnonymousAccess, Grant, Json, POLICY_BYTES_MAX, Policy, PolicyError, PolicyOwner, compact,
 };
-use basalt_wire::text_encoding;
-use basalt_wire::xml::Writer;
 use bytes::Bytes;
 use http::StatusCode;
 use http::header::CONTENT_TYPE;

@@ -9,9 +9,9 @@ pub mod responses;
 mod resync;
 mod stats;
 
+use basalt_encoding::admin::error::{AdminError, Reason};
 use basalt_engine::seam::Random;
 use basalt_store::{Error, Versioning};
-use basalt_wire::admin::error::{AdminError, Reason};
 use http::StatusCode;
 
 use super::BucketApi;

@@ -1,7 +1,7 @@
 //! Handles requests for a bucket's versioning configuration.
 
+use basalt_encoding::xml::Writer;
 use basalt_store::{Bucket, Versioning, VersioningExclusions};
-use basalt_wire::xml::Writer;
 use bytes::Bytes;
 use http::StatusCode;
 use http_body::Body;

@@ -17,11 +17,11 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use basalt_encoding::client_address::ClientAddress;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::runtime::file_system::{Kind, Space};
 use basalt_engine::seam::{Spawn, SpawnBlocking};
 use basalt_store::shared_memory::{Charge, SharedMemory};
-use basalt_wire::client_address::ClientAddress;
 use bytes::Bytes;
 use futures_util::stream::{self, LocalBoxStream, StreamExt};
 

@@ -7,6 +7,8 @@ mod source;
 
 use std::rc::Rc;
 
+use basalt_encoding::date;
+use basalt_encoding::xml::Writer;
 use basalt_engine::record::RecordExtension;
 use basalt_engine::seam::Clock;
 use basalt_notify::events::{Kind, Version};
@@ -15,8 +17,6 @@ use basalt_store::{
     Algorithm, Condition, InPlaceCopy, Metadata, ObjectInfo, Put, Span, StorageClass, Store, Tags,
     UploadChecksum, Written,
 };
-use basalt_wire::date;
-use basalt_wire::xml::Writer;
 use http::{HeaderMap, HeaderName};
 
 use self::source::CopyStream;

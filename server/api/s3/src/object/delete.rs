@@ -4,9 +4,9 @@
 use std::cell::Cell;
 use std::time::Duration;
 
+use basalt_encoding::xml::Writer;
 use basalt_engine::seam::Clock;
 use basalt_store::{Condition, Deleted, Deletion, Error};
-use basalt_wire::xml::Writer;
 use bytes::Bytes;
 use http::StatusCode;
 

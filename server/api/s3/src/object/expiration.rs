@@ -2,10 +2,10 @@
 
 use std::cmp::Reverse;
 
+use basalt_encoding::date;
+use basalt_encoding::percent::encoded;
 use basalt_store::rules::lifecycle::Rules;
 use basalt_store::{ObjectInfo, Tags, Written};
-use basalt_wire::date;
-use basalt_wire::percent::encoded;
 use http::HeaderName;
 
 use super::ObjectApi;

@@ -2,11 +2,11 @@
 
 pub mod veeam;
 
+use basalt_encoding::date;
+use basalt_encoding::xml::Writer;
 use basalt_notify::events::{Kind, Version};
 use basalt_settings::Compat;
 use basalt_store::{ObjectBody, ObjectInfo, ObjectPart, Span, StorageClass, Store, VersionName};
-use basalt_wire::date;
-use basalt_wire::xml::Writer;
 use bytes::Bytes;
 use http::header::{
     ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, HeaderName, LAST_MODIFIED,

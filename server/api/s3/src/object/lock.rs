@@ -1,12 +1,12 @@
 //! Handles and authorizes requests for retention and legal hold. The code that deletes versions
 //! enforces the lock for every caller.
 
+use basalt_encoding::date;
 use basalt_engine::record::{ObjectLockState, RecordExtension};
 use basalt_engine::seam::Clock;
 use basalt_iam::policy::Action;
 use basalt_notify::events::{Kind, Version};
 use basalt_store::{ObjectInfo, VersionName};
-use basalt_wire::date;
 use http::{HeaderMap, StatusCode};
 
 use super::ObjectApi;

@@ -2,9 +2,9 @@
 
 use std::rc::Rc;
 
+use basalt_encoding::xml::Writer;
 use basalt_store::PART_NUMBER_MAX;
 use basalt_store::{Algorithm, Checksum, CompletionClaims, NewUpload, PartName, Written};
-use basalt_wire::xml::Writer;
 use bytes::Bytes;
 use http::header::HeaderName;
 use http::{HeaderMap, StatusCode};

@@ -1,13 +1,13 @@
 //! Handles POST uploads from HTML forms. The signed POST policy authorizes the upload, and the form
 //! fields act as the headers of a PUT.
 
+use basalt_encoding::client_address::ClientAddress;
+use basalt_encoding::percent::encode_into;
+use basalt_encoding::xml::Writer;
 use basalt_engine::seam::Clock;
 use basalt_engine::units::OBJECT_KEY_BYTES_MAX;
 use basalt_notify::events::{Kind, Version};
 use basalt_store::{Condition, Put, Tags, Written};
-use basalt_wire::client_address::ClientAddress;
-use basalt_wire::percent::encode_into;
-use basalt_wire::xml::Writer;
 use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, ETAG, LOCATION, REFERER, USER_AGENT};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};

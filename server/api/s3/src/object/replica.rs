@@ -9,6 +9,8 @@ pub(crate) mod minio;
 
 use std::cell::Cell;
 
+use basalt_encoding::date;
+use basalt_encoding::xml::Writer;
 use basalt_engine::record::{ExternalVersionId, RecordExtension, Retention, RetentionMode};
 use basalt_engine::seam::Clock;
 use basalt_iam::policy::Action;
@@ -20,8 +22,6 @@ use basalt_store::{
     Authority, Condition, Deleted, DeletedState, Deletion, Error, ObjectInfo, Put, ReplicaOrigin,
     ReplicaUpdate, Stamps, VersionName,
 };
-use basalt_wire::date;
-use basalt_wire::xml::Writer;
 use bytes::Bytes;
 use http::StatusCode;
 use http_body::Body;

@@ -1,9 +1,9 @@
 //! Handles RestoreObject, and formats the `x-amz-restore` header.
 
+use basalt_encoding::date;
 use basalt_jobs::{Jobs, RestoreOutcome};
 use basalt_notify::events::Kind;
 use basalt_store::RestoreStatus;
-use basalt_wire::date;
 use http::{HeaderName, StatusCode};
 
 use super::ObjectApi;

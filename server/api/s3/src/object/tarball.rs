@@ -13,10 +13,10 @@ mod s2;
 mod unpacked;
 mod writers;
 
+use basalt_encoding::hex::hex_into;
 use basalt_engine::record::RecordExtension;
 use basalt_notify::events::{Kind, Version};
 use basalt_store::{Condition, Error, Put, Source, Tags};
-use basalt_wire::hex::hex_into;
 use bytes::Bytes;
 use http::header::ETAG;
 use http::{HeaderMap, StatusCode};

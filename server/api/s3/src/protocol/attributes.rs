@@ -5,10 +5,10 @@
 
 use std::borrow::Cow;
 
+use basalt_encoding::date;
 use basalt_settings::Compat;
 use basalt_store::format::metadata::PAIRS_BYTES_MAX;
 use basalt_store::{Condition, HOLD_OFF, Metadata, ObjectInfo, Span, StorageClass};
-use basalt_wire::date;
 use http::{HeaderMap, HeaderName, HeaderValue};
 
 use super::encoded_word;

@@ -8,8 +8,8 @@
 //! After an error the decoder always returns that same error.
 
 use aws_lc_rs::digest::{Context, SHA256};
+use basalt_encoding::percent::hex_digit;
 use basalt_store::error::SourceError;
-use basalt_wire::percent::hex_digit;
 use bytes::Bytes;
 
 use super::signature::sigv4::{ChunkChain, parse_sha256};

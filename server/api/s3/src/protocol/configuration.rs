@@ -1,8 +1,8 @@
 //! Parses and writes a bucket's public access block and ownership controls, and names the settings
 //! that store configuration documents.
 
+use basalt_encoding::xml::Writer;
 use basalt_store::BucketSetting;
-use basalt_wire::xml::Writer;
 use http::HeaderMap;
 
 use super::cors::Rules;

@@ -1,7 +1,7 @@
 //! Parses `x-amz-copy-source`.
 
+use basalt_encoding::percent::decode;
 use basalt_store::VersionName;
-use basalt_wire::percent::decode;
 use bytes::Bytes;
 use http::HeaderMap;
 

@@ -1,8 +1,8 @@
 //! Parses and evaluates a bucket's CORS rules. A bucket without rules uses the server's allowed
 //! origins.
 
-use basalt_wire::allowed_origins::matches_wildcard;
-use basalt_wire::xml::Writer;
+use basalt_encoding::allowed_origins::matches_wildcard;
+use basalt_encoding::xml::Writer;
 use http::Response;
 use http::header::{
     ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS,

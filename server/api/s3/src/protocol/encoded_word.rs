@@ -5,7 +5,7 @@
 
 use std::borrow::Cow;
 
-use basalt_wire::percent::hex_digit;
+use basalt_encoding::percent::hex_digit;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD as BASE64, STANDARD_NO_PAD as UNPADDED};
 

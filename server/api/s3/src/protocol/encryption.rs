@@ -1,9 +1,9 @@
 //! Parses and writes server-side encryption headers and a bucket's encryption configuration.
 //! An SSE-C key never appears in a response.
 
+use basalt_encoding::xml::Writer;
 use basalt_store::encryption::{KEY_ARN, key_name_in};
 use basalt_store::{DefaultEncryption, Encryption, Envelope, RequestedEncryption};
-use basalt_wire::xml::Writer;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use http::{HeaderMap, HeaderName};

@@ -1,8 +1,8 @@
 //! Builds an object's full URL as the client sees it, for the Location of completed multipart and
 //! POST uploads.
 
-use basalt_wire::percent::encode_into;
-use basalt_wire::public_url::PublicUrl;
+use basalt_encoding::percent::encode_into;
+use basalt_encoding::public_url::PublicUrl;
 use http::HeaderMap;
 use http::header::HOST;
 

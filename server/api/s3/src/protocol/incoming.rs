@@ -4,10 +4,10 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
+use basalt_encoding::client_address::ClientAddress;
+use basalt_encoding::hex::hex_into;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_store::error::SourceError;
-use basalt_wire::client_address::ClientAddress;
-use basalt_wire::hex::hex_into;
 use bytes::{Bytes, BytesMut};
 use futures_util::stream::{self, LocalBoxStream, StreamExt};
 use http_body::{Body, Frame};

@@ -1,10 +1,10 @@
 //! Parses and writes object lock headers and documents. Unrecognized input is rejected, because
 //! ignoring it would leave a version unprotected without the client's knowledge.
 
+use basalt_encoding::date;
+use basalt_encoding::xml::Writer;
 use basalt_engine::record::{Retention, RetentionMode};
 use basalt_store::{Lock, Period};
-use basalt_wire::date;
-use basalt_wire::xml::Writer;
 use http::{HeaderMap, HeaderName};
 
 use crate::error::{Code, S3Error};

@@ -4,8 +4,8 @@
 
 use std::collections::BTreeSet;
 
+use basalt_encoding::xml::Writer;
 use basalt_notify::events::{Filter, Kind, Kinds, arn, is_broker, parse_arn};
-use basalt_wire::xml::Writer;
 
 use crate::error::{Code, S3Error};
 use crate::xml::{self, Element, malformed};

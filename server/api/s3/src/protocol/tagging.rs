@@ -1,9 +1,9 @@
 //! Tags of objects and buckets: how they are written in headers and documents, and their limits.
 //! Tags are kept and shown in the order of their keys.
 
+use basalt_encoding::percent::decode;
+use basalt_encoding::xml::Writer;
 use basalt_store::Tags;
-use basalt_wire::percent::decode;
-use basalt_wire::xml::Writer;
 use http::HeaderMap;
 
 use crate::error::{Code, S3Error};

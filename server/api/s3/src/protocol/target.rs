@@ -3,7 +3,7 @@
 //! Percent-decoding happens once. Nothing is normalised: no dot segments, no merged slashes; a key
 //! is whatever follows the bucket's slash. What does not decode to UTF-8 without NUL is refused.
 
-use basalt_wire::percent::decode;
+use basalt_encoding::percent::decode;
 use bytes::Bytes;
 use http::{Method, Uri};
 

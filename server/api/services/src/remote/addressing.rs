@@ -83,7 +83,7 @@ pub(crate) fn region_of_location(location: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use basalt_wire::secret::Secret;
+    use basalt_encoding::secret::Secret;
 
     use super::*;
 

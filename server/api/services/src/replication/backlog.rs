@@ -2,11 +2,11 @@
 
 use std::rc::Rc;
 
+use basalt_encoding::date;
 use basalt_jobs::{BacklogCursor, BacklogEntry, Jobs, PendingItem, PendingSubject};
 use basalt_s3::error::{Code, S3Error};
 use basalt_store::rules::replication::Rules;
 use basalt_store::{Bucket, Store};
-use basalt_wire::date;
 use bytes::Bytes;
 use futures_util::stream::{self, LocalBoxStream, StreamExt};
 use serde_json::{Map, Value, json};

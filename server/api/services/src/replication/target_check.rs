@@ -4,6 +4,8 @@
 //! with a wrong digest fails last, after the permissions, the version ID and the encryption. An
 //! invalid source time fails before that, but only at a server that reads MinIO's headers.
 
+use basalt_encoding::admin::error::{AdminError, Reason};
+use basalt_encoding::percent::encoded;
 use basalt_engine::seam::Random;
 use basalt_iam::identity::RemoteTarget;
 use basalt_s3::bucket::replication::config::TargetCheck;
@@ -14,8 +16,6 @@ use basalt_s3::protocol::replication::{MARKER, MODIFIED, REPLICA, REQUEST, STATU
 use basalt_store::rules::replication::{Rule, uuid};
 use basalt_store::{Bucket, Versioning, VersioningExclusions};
 use basalt_transport::outbound::{Response, Retries};
-use basalt_wire::admin::error::{AdminError, Reason};
-use basalt_wire::percent::encoded;
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use http::{Method, StatusCode};

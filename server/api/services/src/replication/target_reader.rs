@@ -1,9 +1,9 @@
 //! Lists and reads small objects at a replication target, for the Iceberg catalog.
 
+use basalt_encoding::percent::encoded;
 use basalt_iam::identity::RemoteTarget;
 use basalt_s3::bucket::replication::config::TargetReader;
 use basalt_s3::xml;
-use basalt_wire::percent::encoded;
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use http::Method;

@@ -4,6 +4,8 @@
 //! Invariants: no response contains a secret. A target is accepted only if it responds and its
 //! bucket can accept the replicas.
 
+use basalt_encoding::admin::error::{AdminError, Reason};
+use basalt_encoding::date;
 use basalt_engine::seam::{Clock, Random};
 use basalt_iam::identity::RemoteTarget;
 use basalt_jobs::{Jobs, ResyncRequest};
@@ -14,8 +16,6 @@ use basalt_s3::protocol::request::check_bucket_name;
 use basalt_s3::xml;
 use basalt_store::rules::replication::{ARN_PREFIX, TargetId, uuid};
 use basalt_store::{Bucket, Feature};
-use basalt_wire::admin::error::{AdminError, Reason};
-use basalt_wire::date;
 use http::{HeaderValue, Method, StatusCode};
 use serde_json::{Value, json};
 

@@ -10,6 +10,7 @@ mod verification;
 
 use std::rc::Rc;
 
+use basalt_encoding::percent::encoded;
 use basalt_engine::seam::Clock;
 use basalt_jobs::PendingVersion;
 use basalt_s3::bucket::replication::config::SOURCE;
@@ -24,7 +25,6 @@ use basalt_store::{
     VersionName,
 };
 use basalt_transport::outbound::{Response, StreamingBody};
-use basalt_wire::percent::encoded;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;

@@ -1,11 +1,11 @@
 //! Defines the site replication calls: those of operators and those between sites.
 
+use basalt_encoding::admin::call::BodyFormat;
+use basalt_encoding::admin::error::{AdminError, Reason};
+use basalt_encoding::secret::Secret;
 use basalt_iam::admin_caller::AdminCaller;
 use basalt_iam::identity::{Address, IamRecord, Site};
 use basalt_iam::policy::Action;
-use basalt_wire::admin::call::BodyFormat;
-use basalt_wire::admin::error::{AdminError, Reason};
-use basalt_wire::secret::Secret;
 use http::Uri;
 use serde::Deserialize;
 

@@ -8,15 +8,15 @@ use std::time::Duration;
 
 use aws_lc_rs::aead::LessSafeKey;
 use aws_lc_rs::hmac;
+use basalt_encoding::admin::error::{AdminError, Reason};
+use basalt_encoding::admin::paths;
+use basalt_encoding::secret::Secret;
 use basalt_iam::identity::{Address, Membership, Site};
 use basalt_s3::error::S3Error;
 use basalt_s3::stats::Amount;
 use basalt_store::shared_memory::Charge;
 use basalt_store::wrapping::{cipher, open, seal};
 use basalt_transport::outbound::Retries;
-use basalt_wire::admin::error::{AdminError, Reason};
-use basalt_wire::admin::paths;
-use basalt_wire::secret::Secret;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 

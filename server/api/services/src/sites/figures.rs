@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use basalt_encoding::date;
 use basalt_engine::seam::Clock;
 use basalt_iam::identity::Address;
 use basalt_jobs::Jobs;
 use basalt_s3::stats::Amount;
 use basalt_s3::stats::replication::TargetStatistics;
 use basalt_store::{Bucket, Error};
-use basalt_wire::date;
 use futures_util::future::join_all;
 use serde_json::{Map, Value, json};
 

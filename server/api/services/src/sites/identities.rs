@@ -7,12 +7,12 @@
 
 use std::collections::BTreeMap;
 
+use basalt_encoding::secret::Secret;
 use basalt_engine::seam::Clock;
 use basalt_iam::identity::{AccessKey, Group, IamRecord, NamedPolicy, Sessions, User};
 use basalt_iam::policy::BUILTIN;
 use basalt_s3::error::{Code, S3Error};
 use basalt_store::Error;
-use basalt_wire::secret::Secret;
 
 use super::SiteGroup;
 use super::merge::{Entry, Item, Kind, LocalItem, SECRET, Values, fingerprint};

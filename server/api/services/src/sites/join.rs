@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use basalt_encoding::secret::{SECRET_CHARACTERS, random_text};
 use basalt_iam::identity::{Address, Membership};
-use basalt_wire::secret::{SECRET_CHARACTERS, random_text};
 use serde::{Deserialize, Serialize};
 
 /// A bucket has no more targets than the others and one.

@@ -6,14 +6,14 @@
 
 use std::collections::BTreeSet;
 
+use basalt_encoding::admin::encryption;
+use basalt_encoding::admin::error::{AdminError, Reason};
+use basalt_encoding::secret::Secret;
 use basalt_engine::seam::{Clock, Random, SpawnBlocking};
 use basalt_iam::identity::{Address, Membership, Site};
 use basalt_s3::error::S3Error;
 use basalt_s3::protocol::target::Query;
 use basalt_store::Feature;
-use basalt_wire::admin::encryption;
-use basalt_wire::admin::error::{AdminError, Reason};
-use basalt_wire::secret::Secret;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use http::StatusCode;

@@ -6,11 +6,11 @@
 //! unchanged. Local changes are recorded before remote ones are applied. A deployment that rejoins
 //! starts with new site metadata.
 
+use basalt_encoding::secret::Secret;
 use basalt_engine::seam::{Clock, Random};
 use basalt_iam::identity::{self, EncryptedSiteEntry};
 use basalt_s3::error::{Code, S3Error};
 use basalt_store::Error;
-use basalt_wire::secret::Secret;
 
 use super::SiteGroup;
 use super::merge::{Entry, Item, Kind, LocalItem, Stamp, State, Summary};

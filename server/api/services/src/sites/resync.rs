@@ -2,13 +2,13 @@
 //!
 //! A site resync is one bucket resync per bucket, all with the same ID. It has no state of its own.
 
+use basalt_encoding::date;
 use basalt_engine::seam::{Clock, Random};
 use basalt_jobs::{Jobs, Resync, ResyncProgress, ResyncRequest, ResyncState};
 use basalt_s3::error::S3Error;
 use basalt_s3::protocol::target::Query;
 use basalt_store::rules::replication::{SITE_RULE_PREFIX, TargetId, uuid};
 use basalt_store::{Bucket, Error, Feature};
-use basalt_wire::date;
 use futures_util::future::LocalBoxFuture;
 use serde_json::{Value, json};
 

@@ -14,11 +14,11 @@ use std::time::Duration;
 use basalt_cluster::runner::{
     Budget, Context, Next, Ownership, Reporter, Runner, Schedule, Scope, StepResult, Worker,
 };
+use basalt_encoding::secret::Secret;
 use basalt_engine::seam::{Clock, Moment, Spawn};
 use basalt_iam::identity::{EncryptedSiteEntry, Membership, Site, SiteTokenKey};
 use basalt_s3::error::S3Error;
 use basalt_store::{Bucket, BucketWatch, Feature};
-use basalt_wire::secret::Secret;
 use bytes::Bytes;
 use futures_util::future::{Either, join_all, select};
 

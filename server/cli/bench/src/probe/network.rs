@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{GRACE, Outcome, Outcomes, explain_old_release};
 use crate::load;
-use crate::s3::{Access, Client, Request};
+use basalt_s3_client::{Access, Client, Request};
 
 /// Divided among the senders. One connection cannot fill a fast or bonded link.
 pub(super) const CONNECTIONS: usize = 16;

@@ -203,7 +203,7 @@ mod tests {
             workload.limits = limit::of(&workload, &CpuTimes::default(), &report);
             report.workloads.push(workload);
         }
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/operating/benchmark.md");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/operating/benchmark.md");
         let manual = std::fs::read_to_string(path).unwrap();
         assert!(manual.contains(&format!("```text\n{report}```")), "\n{report}");
     }

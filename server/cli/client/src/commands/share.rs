@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use basalt_wire::date;
+use basalt_encoding::date;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use clap::{Args, Subcommand};
 use serde_json::json;

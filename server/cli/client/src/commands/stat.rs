@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use basalt_bench::s3::Answer;
+use basalt_s3_client::Answer;
 use clap::Args;
 use serde_json::{Value, json};
 

@@ -1,6 +1,6 @@
 //! Lists buckets, objects, versions and incomplete uploads, one page at a time.
 
-use basalt_wire::{date, percent};
+use basalt_encoding::{date, percent};
 use roxmltree::Node;
 
 use super::{Entries, Entry, Listing, Subject};

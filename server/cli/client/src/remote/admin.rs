@@ -1,7 +1,7 @@
 //! Requests to the admin API. Bodies with secrets are encrypted with the caller's secret key.
 
-use basalt_wire::admin::encryption::{decrypt_admin_body, encrypt_admin_body};
-use basalt_wire::admin::paths::VERSION;
+use basalt_encoding::admin::encryption::{decrypt_admin_body, encrypt_admin_body};
+use basalt_encoding::admin::paths::VERSION;
 use serde_json::Value;
 
 use super::Remote;

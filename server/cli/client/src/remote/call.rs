@@ -4,7 +4,7 @@ use std::fmt;
 use std::io::BufRead;
 use std::time::Duration;
 
-use basalt_bench::s3::{Answer, Client, Payload, Request, Sink, Unanswered, Upload, sha256_hex};
+use basalt_s3_client::{Answer, Client, Payload, Request, Sink, Unanswered, Upload, sha256_hex};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use md5::{Digest, Md5};
 

@@ -3,7 +3,7 @@
 //! An element with children is an object, any other a string, and a repeated element an array.
 //! [`Field::items`] reads a member that may occur any number of times.
 
-use basalt_wire::xml::Writer;
+use basalt_encoding::xml::Writer;
 use roxmltree::{Document, Node};
 use serde_json::{Map, Value};
 

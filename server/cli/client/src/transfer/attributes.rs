@@ -6,8 +6,8 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::time::{Duration, SystemTime};
 
-use basalt_bench::s3::Answer;
-use basalt_wire::{date, percent};
+use basalt_encoding::{date, percent};
+use basalt_s3_client::Answer;
 use clap::Args;
 use http::HeaderName;
 

@@ -2,7 +2,7 @@
 
 use std::io::{self, Read};
 
-use basalt_bench::s3::Answer;
+use basalt_s3_client::Answer;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use crc_fast::CrcAlgorithm;
 use md5::{Digest, Md5};
@@ -170,7 +170,7 @@ pub(super) fn for_each_piece(
 
 pub(super) fn hex(bytes: &[u8]) -> String {
     let mut text = String::new();
-    basalt_wire::hex::hex_into(bytes, &mut text);
+    basalt_encoding::hex::hex_into(bytes, &mut text);
     text
 }
 

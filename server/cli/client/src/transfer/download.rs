@@ -1,6 +1,6 @@
 //! Reads an object, and continues after a broken connection at the byte where it stopped.
 
-use basalt_bench::s3::Answer;
+use basalt_s3_client::Answer;
 
 use super::checksum::{Expected, Verifier};
 use crate::error::{Error, Result};

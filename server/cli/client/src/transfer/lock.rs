@@ -2,8 +2,8 @@
 //!
 //! Invariant: a source's retention replaces the default only if it is as strict and lasts as long.
 
-use basalt_bench::s3::Answer;
-use basalt_wire::date;
+use basalt_encoding::date;
+use basalt_s3_client::Answer;
 use serde_json::json;
 
 use super::attributes::{Headers, LEGAL_HOLD, LOCK_MODE, LOCK_UNTIL};

@@ -11,7 +11,7 @@ use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 
-use basalt_bench::s3::sha256_hex;
+use basalt_s3_client::sha256_hex;
 use crc_fast::CrcAlgorithm;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

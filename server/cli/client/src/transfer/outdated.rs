@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 
-use basalt_bench::s3::Answer;
-use basalt_wire::{date, percent};
+use basalt_encoding::{date, percent};
+use basalt_s3_client::Answer;
 use base64::prelude::{BASE64_STANDARD_NO_PAD, Engine};
 use serde_json::json;
 

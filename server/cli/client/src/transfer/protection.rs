@@ -355,7 +355,7 @@ pub(super) fn tags_of(object: &RemotePath, version: Option<&str>) -> Result<Stri
         Err(error) if error.status() == Some(501) => return Ok(String::new()),
         document => document?,
     };
-    let encoded = |it: &serde_json::Value| basalt_wire::percent::encoded(it.text());
+    let encoded = |it: &serde_json::Value| basalt_encoding::percent::encoded(it.text());
     let pairs = document["TagSet"]["Tag"].items().iter();
     let pairs = pairs.map(|tag| format!("{}={}", encoded(&tag["Key"]), encoded(&tag["Value"])));
     Ok(Vec::from_iter(pairs).join("&"))

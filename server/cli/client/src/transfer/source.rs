@@ -6,8 +6,8 @@ use std::ops;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
-use basalt_bench::s3::Answer;
-use basalt_wire::percent;
+use basalt_encoding::percent;
+use basalt_s3_client::Answer;
 use crc_fast::CrcAlgorithm;
 
 use super::attributes::{Headers, Stored};

@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 use std::path::Path;
 
-use basalt_wire::text_encoding::{self, BYTE_ORDER_MARK, Undecodable};
+use basalt_encoding::text_encoding::{self, BYTE_ORDER_MARK, Undecodable};
 
 use super::{RawValue, is_ours, value};
 use crate::error::CommandError;

@@ -4,7 +4,7 @@
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use basalt_wire::text_encoding;
+use basalt_encoding::text_encoding;
 
 use super::{Environment, PREFIXES, RawValue, Variable};
 use crate::confirmation::{LikelyMistake, StartupCheck};

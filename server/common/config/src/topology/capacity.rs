@@ -2,7 +2,7 @@
 
 use std::iter::Sum;
 
-pub use basalt_wire::size::text;
+pub use basalt_encoding::size::text;
 
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Capacity {

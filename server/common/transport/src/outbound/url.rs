@@ -79,7 +79,7 @@ pub(super) fn basic_credentials(url: &Uri) -> Option<HeaderValue> {
     let (userinfo, _) = url.authority()?.as_str().rsplit_once('@')?;
     let (user, password) = userinfo.split_once(':').unwrap_or((userinfo, ""));
     let decoded =
-        |raw: &str| basalt_wire::percent::decode(raw, false).unwrap_or_else(|| raw.to_owned());
+        |raw: &str| basalt_encoding::percent::decode(raw, false).unwrap_or_else(|| raw.to_owned());
     let pair = BASE64.encode(format!("{}:{}", decoded(user), decoded(password)));
     let mut value = HeaderValue::try_from(format!("Basic {pair}")).expect("base64 is ASCII");
     value.set_sensitive(true);

@@ -363,7 +363,7 @@ impl Identities {
 mod tests {
     use std::collections::BTreeMap;
 
-    use basalt_wire::secret::Secret;
+    use basalt_encoding::secret::Secret;
 
     use super::*;
     use crate::identity::subject::{Owner, parse};

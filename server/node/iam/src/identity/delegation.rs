@@ -7,9 +7,9 @@
 
 use std::rc::Rc;
 
+use basalt_encoding::secret::{ACCESS_KEY_CHARACTERS, SECRET_CHARACTERS, Secret, random_text};
 use basalt_engine::seam::Clock;
 use basalt_store::DAY_MS;
-use basalt_wire::secret::{ACCESS_KEY_CHARACTERS, SECRET_CHARACTERS, Secret, random_text};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use futures_util::future::LocalBoxFuture;

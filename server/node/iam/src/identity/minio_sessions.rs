@@ -2,7 +2,7 @@
 //! of this deployment, which stands in for MinIO's. They therefore expire and are revoked exactly
 //! like other [temporary credentials](super::temporary).
 
-use basalt_wire::secret::Secret;
+use basalt_encoding::secret::Secret;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use futures_util::future::LocalBoxFuture;

@@ -3,7 +3,7 @@
 
 use std::num::NonZeroU64;
 
-use basalt_wire::secret::Secret;
+use basalt_encoding::secret::Secret;
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -275,7 +275,7 @@ mod tests {
         let encoded = encode(&user, Some("00000000…".to_owned()));
         let text = std::str::from_utf8(&encoded).expect("text");
         let shown = format!("```user\n{text}\n```");
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/internals/object-format.md");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/internals/object-format.md");
         let page = std::fs::read_to_string(path).unwrap();
         assert!(page.contains(&shown), "{shown}");
         let (read, sealed) = decode::<User>(&encoded).expect("understood");

@@ -5,8 +5,8 @@
 //! therefore leads to them.
 
 use basalt_config::stored::SecretCipher;
+use basalt_encoding::secret::Secret;
 use basalt_store::wrapping::KEY_BYTES;
-use basalt_wire::secret::Secret;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD as BASE64;
 

@@ -9,8 +9,8 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 
+use basalt_encoding::secret::random_text;
 use basalt_engine::seam::{Clock, Spawn};
-use basalt_wire::secret::random_text;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use futures_util::FutureExt;

@@ -13,10 +13,10 @@ use std::convert::Infallible;
 
 use aws_lc_rs::aead::LessSafeKey;
 use aws_lc_rs::hmac;
+use basalt_encoding::secret::Secret;
 use basalt_engine::seam::{Clock, Random};
 use basalt_store::Feature;
 use basalt_store::wrapping::{cipher, open, seal};
-use basalt_wire::secret::Secret;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use serde::{Deserialize, Serialize};

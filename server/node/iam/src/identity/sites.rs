@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use basalt_wire::secret::Secret;
+use basalt_encoding::secret::Secret;
 use serde::{Deserialize, Serialize};
 
 use super::records::{IamRecord, RemoteTarget};

@@ -6,7 +6,7 @@
 
 use std::rc::Rc;
 
-use basalt_wire::secret::Secret;
+use basalt_encoding::secret::Secret;
 use futures_util::future::{LocalBoxFuture, try_join};
 
 use super::records::{AccessKey, Group, NamedPolicy, User};

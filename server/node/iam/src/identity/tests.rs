@@ -1,6 +1,6 @@
 //! Tests of the IAM store with two cores and simulated drives.
 
-use basalt_wire::secret::Secret;
+use basalt_encoding::secret::Secret;
 use std::cell::Cell;
 use std::convert::Infallible;
 use std::time::Duration;

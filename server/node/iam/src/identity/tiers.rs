@@ -5,8 +5,8 @@
 //! nodes are upgraded. Until then the new secret gets a key of its own, wrapped with the current
 //! credentials.
 
+use basalt_encoding::secret::Secret;
 use basalt_store::wrapping::{cipher, open, random, seal};
-use basalt_wire::secret::Secret;
 use bytes::Bytes;
 
 use super::{

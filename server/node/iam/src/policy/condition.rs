@@ -521,7 +521,7 @@ fn seconds(text: &str) -> Option<i64> {
     if let Some(seconds) = number(text) {
         return Some(seconds);
     }
-    if let Some(ns) = basalt_wire::date::parse_iso_ns(text) {
+    if let Some(ns) = basalt_encoding::date::parse_iso_ns(text) {
         return ns.div_euclid(1_000_000_000).try_into().ok();
     }
     let text = if text.contains('T') { text.to_owned() } else { format!("{text}T00:00:00Z") };

@@ -1,6 +1,6 @@
 //! Policy validation errors and their position in the document.
 
-use basalt_wire::text_encoding;
+use basalt_encoding::text_encoding;
 
 use super::json::{Json, JsonPosition};
 

@@ -1,6 +1,6 @@
 //! Fuzz tests of policies and patterns.
 
-use basalt_wire::fuzz::{FuzzRng, run};
+use basalt_encoding::fuzz::{FuzzRng, run};
 
 use super::pattern::{Pattern, Syntax};
 use super::*;

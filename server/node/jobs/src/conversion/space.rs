@@ -87,7 +87,7 @@ impl Converter {
                         "conversion would run out of space: each drive of erasure {} needs up to {} \
                          more. Grow the file systems, or revert and delete objects through MinIO",
                         set_name::of(set),
-                        basalt_wire::size::text(bytes.unsigned_abs())
+                        basalt_encoding::size::text(bytes.unsigned_abs())
                     )));
                 }
             }

@@ -133,7 +133,7 @@ impl ConversionStatus {
 
 impl fmt::Display for ConversionStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let size = basalt_wire::size::text;
+        let size = basalt_encoding::size::text;
         let Self { total_keys, converted_keys, degraded_keys, kept_keys, .. } = self;
         let (total, converted) = (size(self.total_bytes), size(self.converted_bytes));
         let phase = match self.phase {

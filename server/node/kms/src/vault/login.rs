@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use basalt_encoding::secret::Secret;
+use basalt_encoding::text_encoding;
 use basalt_engine::seam::{Clock, SpawnBlocking};
 use basalt_store::key_service::KeyServiceError;
-use basalt_wire::secret::Secret;
-use basalt_wire::text_encoding;
 use serde_json::{Value, json};
 
 use super::Vault;

@@ -7,8 +7,8 @@ use basalt_config::catalog::Section;
 use basalt_config::environment::{Environment, Variable};
 use basalt_config::error::CommandError;
 use basalt_config::parse::is_on;
-use basalt_wire::percent;
-use basalt_wire::secret::Secret;
+use basalt_encoding::percent;
+use basalt_encoding::secret::Secret;
 use http::uri::Authority;
 
 mod postgres;

@@ -3,11 +3,14 @@
 //! A filter selects lines by a prefix of their module path. In 0.1.0 the whole server was the crate
 //! `basalt_server`, so a directive that names it also applies to the code that has left that crate.
 //! In 0.2.0 the modules of `basalt_jobs` were part of `basalt_store`, and up to 0.3.0 those of
-//! `basalt_erasure`.
+//! `basalt_sets`, which 0.4.0 called `basalt_erasure`. `basalt_encoding` was `basalt_wire`.
 
 const SERVER: &str = "basalt_server";
 const JOBS: &str = "basalt_jobs";
 const ERASURE: &str = "basalt_erasure";
+
+/// The names of crates in 0.4.0, and now.
+const RENAMED: [(&str, &str); 2] = [(ERASURE, "basalt_sets"), ("basalt_wire", "basalt_encoding")];
 
 /// The modules of [`JOBS`] that 0.2.0 had in `basalt_store`.
 const JOB_MODULES: &[&str] =
@@ -113,7 +116,9 @@ const MOVED: &[(&str, &str)] = &[
 
 /// Adds directives for the current location of the code that `filter` names by an earlier path.
 pub(super) fn expand(filter: &str) -> String {
-    translate(&translate(filter, moved_from_server, CRATES), moved_from_store, &[JOBS, ERASURE])
+    let filter = translate(filter, moved_from_server, CRATES);
+    let filter = translate(&filter, moved_from_store, &[JOBS, ERASURE]);
+    translate(&filter, renamed_crates, &RENAMED.map(|(_, new)| new))
 }
 
 /// Adds a directive for each target that `moved` returns. Directives that already name one of
@@ -163,6 +168,11 @@ fn moved_from_store(target: &str) -> Vec<String> {
     modules.filter_map(moved).collect()
 }
 
+fn renamed_crates(target: &str) -> Vec<String> {
+    let differs = |(_, new): &&(&str, &str)| !new.starts_with(target);
+    RENAMED.iter().filter(differs).filter_map(|(old, new)| renamed(target, old, new)).collect()
+}
+
 /// The target that selects in module `new` the code that `target` selected in `old`, if any.
 fn renamed(target: &str, old: &str, new: &str) -> Option<String> {
     match target.strip_prefix(old) {
@@ -194,18 +204,12 @@ mod tests {
             ("basalt_server=debug", purge, "basalt_net"),
             ("basalt_server::object::expiry=debug", lifecycle, purge),
             ("basalt_store::purge=off,basalt_store=debug", lifecycle, purge),
-            ("basalt_store=debug", "basalt_erasure::register::write", router),
-            (
-                "basalt_store::staging=debug",
-                "basalt_erasure::staging::shards",
-                "basalt_erasure::sets",
-            ),
-            (
-                "basalt_server::object::key=debug",
-                "basalt_erasure::register",
-                "basalt_erasure::payload",
-            ),
+            ("basalt_store=debug", "basalt_sets::register::write", router),
+            ("basalt_store::staging=debug", "basalt_sets::staging::shards", "basalt_sets::sets"),
+            ("basalt_server::object::key=debug", "basalt_sets::register", "basalt_sets::payload"),
             ("basalt_jobs::purge=debug,basalt_store=warn", purge, lifecycle),
+            ("basalt_erasure::sets=debug", "basalt_sets::sets::maps", "basalt_sets::payload"),
+            ("basalt_wire=debug", "basalt_encoding::xml", "basalt_engine"),
         ] {
             let targets: Targets = expand(filter).parse().unwrap();
             assert!(targets.would_enable(selected, &Level::DEBUG), "{filter}");

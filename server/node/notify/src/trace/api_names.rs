@@ -3,7 +3,7 @@
 //!
 //! Invariant: the name of a known call contains no bucket, key or other argument.
 
-use basalt_wire::admin::paths;
+use basalt_encoding::admin::paths;
 
 /// Those whose name is not made of their path: the method where it matters, the path, and the name. A path that ends in
 /// a slash stands for all that begin so. The first that fits counts.

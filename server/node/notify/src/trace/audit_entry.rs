@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use basalt_encoding::date::precise;
+use basalt_encoding::percent::decode;
 use basalt_engine::units::DeploymentId;
-use basalt_wire::date::precise;
-use basalt_wire::percent::decode;
 use bytes::Bytes;
 use http::StatusCode;
 use serde_json::{Value, json};

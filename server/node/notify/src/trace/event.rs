@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use basalt_wire::date::precise;
+use basalt_encoding::date::precise;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde_json::{Value, json};

@@ -1,7 +1,7 @@
 //! Redacts credentials, signatures and encryption keys from traces. They are recognised by words in
 //! their names, so that those of future clients are hidden too. Object keys are never redacted.
 
-use basalt_wire::percent::decode;
+use basalt_encoding::percent::decode;
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
 

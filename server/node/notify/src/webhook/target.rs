@@ -9,9 +9,9 @@ use basalt_config::environment::{Environment, Variable};
 use basalt_config::error::CommandError;
 use basalt_config::parse::is_on;
 use basalt_config::stored::Stored;
+use basalt_encoding::duration::parse_duration;
+use basalt_encoding::secret::Secret;
 use basalt_transport::outbound::{host_and_port, masked, redacted};
-use basalt_wire::duration::parse_duration;
-use basalt_wire::secret::Secret;
 use http::uri::Scheme;
 use http::{HeaderValue, Uri};
 

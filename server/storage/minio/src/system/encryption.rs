@@ -2,7 +2,7 @@
 //! encrypted with the root credentials; only its content says which.
 
 use aws_lc_rs::aead::{AES_256_GCM, CHACHA20_POLY1305};
-use basalt_wire::admin::encryption::{decrypt_admin_body, decrypt_fragments};
+use basalt_encoding::admin::encryption::{decrypt_admin_body, decrypt_fragments};
 use serde::Deserialize;
 
 use crate::error::damaged;

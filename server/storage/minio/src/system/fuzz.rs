@@ -1,7 +1,7 @@
 //! Fuzz targets for the system documents. No input may cause a panic, reveal a secret in an error,
 //! or lift a service account's restriction.
 
-use basalt_wire::fuzz;
+use basalt_encoding::fuzz;
 use serde_json::json;
 
 use super::bucket::BucketMetadata;

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use aws_lc_rs::hmac;
-use basalt_wire::date::parse_iso_ns;
-use basalt_wire::secret::Secret;
+use basalt_encoding::date::parse_iso_ns;
+use basalt_encoding::secret::Secret;
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use serde::Deserialize;

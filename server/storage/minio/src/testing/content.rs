@@ -1,7 +1,7 @@
 //! Turns what a client puts into MinIO's stored bytes and metadata.
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, Nonce};
-use basalt_wire::{date, percent};
+use basalt_encoding::{date, percent};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;

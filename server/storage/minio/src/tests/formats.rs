@@ -127,7 +127,7 @@ fn fencing_changes_the_format_and_its_member_reversibly() {
 
 #[test]
 fn the_descriptor_has_its_documented_bytes() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/internals/object-format.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/internals/object-format.md");
     let page = std::fs::read_to_string(path).unwrap();
     let example = page.split("```minio-encoding").nth(1).unwrap().split("```").next().unwrap();
     let digits = example.lines().flat_map(|line| line.split("  ").next().unwrap().split(' '));

@@ -1,6 +1,6 @@
 //! Fuzzes every decoder of MinIO's files, of drive messages and of the encoding descriptor.
 
-use basalt_wire::fuzz;
+use basalt_encoding::fuzz;
 use bytes::Bytes;
 use xxhash_rust::xxh64::xxh64;
 

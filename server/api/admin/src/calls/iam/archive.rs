@@ -9,8 +9,8 @@ pub(crate) mod import;
 
 use std::collections::BTreeMap;
 
+use basalt_encoding::admin::error::AdminError;
 use basalt_iam::policy::Json;
-use basalt_wire::admin::error::AdminError;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 

@@ -1,9 +1,9 @@
 //! Admin calls for groups. Membership is stored in the user records.
 
+use basalt_encoding::admin::error::{AdminError, Reason};
+use basalt_encoding::date::iso;
 use basalt_iam::identity::{Group, IdentityUpdateError, User};
 use basalt_iam::policy::Action;
-use basalt_wire::admin::error::{AdminError, Reason};
-use basalt_wire::date::iso;
 use serde::Deserialize;
 use serde_json::json;
 

@@ -1,10 +1,10 @@
 //! Policy attachments of LDAP users and groups (`mc idp ldap policy`). They are stored by
 //! distinguished name, spelled as the directory spells it.
 
+use basalt_encoding::admin::call::Parameters;
+use basalt_encoding::admin::error::{AdminError, Reason};
 use basalt_iam::identity::{DirectoryEntry, Group, User};
 use basalt_iam::providers::ldap::{Dn, Entry};
-use basalt_wire::admin::call::Parameters;
-use basalt_wire::admin::error::{AdminError, Reason};
 
 use super::groups::no_such_group;
 use super::policies::entities::report_on;

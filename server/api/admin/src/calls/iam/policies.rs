@@ -6,13 +6,13 @@ pub(crate) mod mapping;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use basalt_encoding::admin::error::{AdminError, Reason};
+use basalt_encoding::date::iso;
 use basalt_iam::identity::NamedPolicy;
 use basalt_iam::policy::normalize_policy;
 use basalt_iam::policy::{
     BUILTIN, DENIAL, Json, POLICY_BYTES_MAX, Policy, PolicyOwner, check_cost,
 };
-use basalt_wire::admin::error::{AdminError, Reason};
-use basalt_wire::date::iso;
 use serde::Serialize;
 
 use super::{Context, Result, check_name};

@@ -11,13 +11,13 @@ pub(super) mod list;
 pub(super) mod openid;
 pub(crate) mod temporary;
 
+use basalt_encoding::admin::error::{AdminError, Reason};
+use basalt_encoding::date::iso;
+use basalt_encoding::secret::{ACCESS_KEY_CHARACTERS, SECRET_CHARACTERS, Secret, random_text};
 use basalt_iam::admin_caller::{ActionDetails, AdminCaller};
 use basalt_iam::identity::{AccessKey, User};
 use basalt_iam::policy::{Action, Json};
 use basalt_iam::providers::FederatedUser;
-use basalt_wire::admin::error::{AdminError, Reason};
-use basalt_wire::date::iso;
-use basalt_wire::secret::{ACCESS_KEY_CHARACTERS, SECRET_CHARACTERS, Secret, random_text};
 use serde::Deserialize;
 use serde_json::json;
 
@@ -80,7 +80,7 @@ pub(crate) fn policy(document: Json) -> Result<Option<String>, AdminError> {
 /// Parses an expiration time. The Unix epoch and Go's zero time both mean never.
 pub(super) fn parse_key_expiration(text: Option<&str>) -> Result<Option<u64>, AdminError> {
     let Some(text) = text.filter(|text| !text.is_empty()) else { return Ok(None) };
-    let ns = basalt_wire::date::parse_iso_ns(text).ok_or_else(|| {
+    let ns = basalt_encoding::date::parse_iso_ns(text).ok_or_else(|| {
         AdminError::because(Reason::InvalidArgument, "the expiration is not an RFC 3339 timestamp")
     })?;
     let seconds = u64::try_from(ns / 1_000_000_000).unwrap_or(0);

@@ -1,10 +1,10 @@
 //! Admin calls for local users, each of whom has an access key, a secret key, policies and groups.
 
+use basalt_encoding::admin::error::{AdminError, Reason};
+use basalt_encoding::date::iso;
+use basalt_encoding::secret::Secret;
 use basalt_iam::identity::{AccessKey, Sessions, User};
 use basalt_iam::policy::{USER_NAMES, is_user_name};
-use basalt_wire::admin::error::{AdminError, Reason};
-use basalt_wire::date::iso;
-use basalt_wire::secret::Secret;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -74,8 +74,11 @@ pub(super) async fn check_no_access_key(context: &Context<'_>, name: &str) -> Re
          rm), or choose another name.",
         key.parent
     );
-    Err(basalt_wire::admin::error::AdminError { reason: Reason::Reserved, message: message.into() }
-        .into())
+    Err(basalt_encoding::admin::error::AdminError {
+        reason: Reason::Reserved,
+        message: message.into(),
+    }
+    .into())
 }
 
 pub(super) async fn add(context: &Context<'_>, body: &[u8]) -> Result<()> {

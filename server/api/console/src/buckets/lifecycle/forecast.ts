@@ -1,5 +1,5 @@
 // Predicts when lifecycle rules delete the versions of one key, if no client changes it. It repeats
-// the server's scan (server/erasure/src/rules/lifecycle/succession.rs) at each time at which the
+// the server's scan (server/storage/sets/src/rules/lifecycle/succession.rs) at each time at which the
 // result can change. tests/lifecycle-sample.test.js compares the two.
 
 import type { Rule } from "../../api/lifecycle";

@@ -11,10 +11,10 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 
+use basalt_encoding::xml::Writer;
 use basalt_s3::error::Code;
 use basalt_s3::limits::timeouts::ConnectionWatchdog;
 use basalt_transport::outbound::FIELDS_MAX;
-use basalt_wire::xml::Writer;
 use bytes::{Buf, Bytes};
 use hyper::rt::{Read, ReadBufCursor, Write};
 use smallvec::SmallVec;

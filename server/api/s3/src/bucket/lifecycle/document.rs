@@ -6,13 +6,13 @@
 use std::collections::BTreeSet;
 use std::str::FromStr;
 
+use basalt_encoding::date;
+use basalt_encoding::xml::Writer;
 use basalt_store::DAY_MS;
 use basalt_store::rules::lifecycle::{
     Expiration, Filter, FilterSyntax, NoncurrentExpiry, NoncurrentTransition, Rule, Rules,
     Transition, TransitionTime,
 };
-use basalt_wire::date;
-use basalt_wire::xml::Writer;
 
 use crate::error::{Code, S3Error};
 use crate::protocol::request::check_key;

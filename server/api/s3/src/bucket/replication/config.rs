@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use basalt_encoding::admin::error::{AdminError, Reason};
 use basalt_engine::seam::Clock;
 use basalt_iam::identity::{Identities, IdentityUpdateError, Membership, RemoteTarget, Site};
 use basalt_store::rules::replication::{Rule, Rules, SITE_RULE_PREFIX, TargetId};
 use basalt_store::{Bucket, Feature, Store};
-use basalt_wire::admin::error::{AdminError, Reason};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use http::{HeaderMap, HeaderName};

@@ -1,9 +1,9 @@
 //! Parses and writes replication rules as XML. Unsupported elements are rejected by name, so that
 //! users do not rely on a copy that is never made.
 
+use basalt_encoding::xml::Writer;
 use basalt_store::Tags;
 use basalt_store::rules::replication::{Rule, Rules, SITE_RULE_PREFIX, TargetId};
-use basalt_wire::xml::Writer;
 
 use crate::error::{Code, S3Error};
 use crate::protocol::request::check_key;

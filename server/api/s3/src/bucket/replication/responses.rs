@@ -7,12 +7,12 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use basalt_encoding::date;
 use basalt_engine::seam::{Clock, Moment};
 use basalt_jobs::Jobs;
 use basalt_store::lru::Lru;
 use basalt_store::rules::replication::Targets;
 use basalt_store::{Bucket, Feature, VersionName};
-use basalt_wire::date;
 use futures_util::lock::Mutex;
 use http::header::LAST_MODIFIED;
 use http::{HeaderName, HeaderValue};

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use basalt_encoding::admin::error::{AdminError, Reason};
+use basalt_encoding::{date, duration};
 use basalt_engine::seam::{Clock, Random};
 use basalt_jobs::{Jobs, Resync, ResyncRequest, ResyncState};
 use basalt_store::rules::replication::{TargetId, uuid};
 use basalt_store::{Bucket, DAY_MS, Feature};
-use basalt_wire::admin::error::{AdminError, Reason};
-use basalt_wire::{date, duration};
 use serde_json::{Value, json};
 
 use crate::bucket::BucketApi;

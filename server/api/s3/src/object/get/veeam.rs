@@ -1,11 +1,11 @@
 //! The two documents of Veeam's Smart Object Storage API, from which Veeam learns the capacity of a bucket. They are
 //! generated for a GET or HEAD that finds no stored object under their keys, and appear in no listing.
 
+use basalt_encoding::xml::Writer;
 use basalt_engine::record::{Etag, ObjectLockState};
 use basalt_engine::seam::Clock;
 use basalt_engine::units::OperationId;
 use basalt_store::{ObjectInfo, StorageClass};
-use basalt_wire::xml::Writer;
 use bytes::Bytes;
 use md5::{Digest, Md5};
 use serde_json::Value;

@@ -1,12 +1,12 @@
 //! Interprets what is special about MinIO as a sender: its checksum headers, its null versions and
 //! its deletes of delete markers.
 
+use basalt_encoding::date;
 use basalt_engine::record::{Etag, ExternalVersionId};
 use basalt_store::api::{ListVersions, ListedObject, ListedVersion};
 use basalt_store::format::replication_status::VersionReplication;
 use basalt_store::rules::replication::uuid;
 use basalt_store::{Algorithm, Error, UploadChecksum, VersionName};
-use basalt_wire::date;
 use http::HeaderMap;
 use md5::{Digest, Md5};
 

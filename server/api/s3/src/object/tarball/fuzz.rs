@@ -2,9 +2,9 @@
 
 use std::collections::VecDeque;
 
+use basalt_encoding::fuzz::run as run_target;
 use basalt_store::error::SourceError;
 use basalt_store::{BodyDigests, Checksum, Source};
-use basalt_wire::fuzz::run as run_target;
 use bytes::Bytes;
 
 use super::entries::Entries;

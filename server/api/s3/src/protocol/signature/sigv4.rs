@@ -6,10 +6,10 @@
 
 use std::cell::RefCell;
 
+use basalt_encoding::hex::hex_into;
+use basalt_encoding::percent::{encode_into, hex_digit};
+use basalt_encoding::secret::Secret;
 use basalt_store::lru::Lru;
-use basalt_wire::hex::hex_into;
-use basalt_wire::percent::{encode_into, hex_digit};
-use basalt_wire::secret::Secret;
 use hmac::{Hmac, KeyInit, Mac};
 use http::HeaderMap;
 use sha2::{Digest, Sha256};

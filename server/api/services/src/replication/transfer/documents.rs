@@ -4,6 +4,7 @@
 //! MinIO replicates such changes as a copy of the version onto itself, but that is not safe: the copy
 //! can decrypt, encrypt or recompress the data, joins its parts, and cannot remove tags.
 
+use basalt_encoding::percent::encoded;
 use basalt_engine::record::{ObjectLockState, Retention, RetentionMode};
 use basalt_engine::seam::Clock;
 use basalt_s3::error::S3Error;
@@ -12,7 +13,6 @@ use basalt_s3::protocol::tagging;
 use basalt_store::ObjectInfo;
 use basalt_store::rules::merge::weakens;
 use basalt_transport::outbound::Response;
-use basalt_wire::percent::encoded;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use http::Method;

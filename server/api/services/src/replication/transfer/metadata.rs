@@ -1,5 +1,7 @@
 //! Sends everything but a version's bytes: its place in the order, its tags and protection, delete markers and deletes.
 
+use basalt_encoding::date;
+use basalt_encoding::percent::encoded;
 use basalt_engine::record::{Retention, RetentionMode};
 use basalt_engine::seam::Clock;
 use basalt_jobs::PendingVersion;
@@ -11,8 +13,6 @@ use basalt_s3::protocol::replication::{
 use basalt_store::version::is_uuid;
 use basalt_store::{DeletedState, ObjectInfo, PendingRemoval, Stamps};
 use basalt_transport::outbound::Response;
-use basalt_wire::date;
-use basalt_wire::percent::encoded;
 use http::{Method, StatusCode};
 
 use crate::remote::{RemoteCall, RemoteError};

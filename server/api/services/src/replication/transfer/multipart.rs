@@ -4,6 +4,8 @@
 use std::pin::pin;
 use std::time::Duration;
 
+use basalt_encoding::percent::encoded;
+use basalt_encoding::xml::Writer;
 use basalt_engine::record::Etag;
 use basalt_engine::seam::Clock;
 use basalt_jobs::{Jobs, PendingVersion, UploadCheckpoint};
@@ -14,8 +16,6 @@ use basalt_s3::protocol::{checksum, encryption};
 use basalt_s3::xml;
 use basalt_store::{ObjectInfo, ObjectPart};
 use basalt_transport::outbound::Response;
-use basalt_wire::percent::encoded;
-use basalt_wire::xml::Writer;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use futures_util::future::{Either, select};

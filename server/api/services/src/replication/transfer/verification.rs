@@ -3,13 +3,13 @@
 //! Invariant: after an unfaithful write, the target gets no further request until an operator sets
 //! it or the rules again. Otherwise each retry could add a version there.
 
+use basalt_encoding::date;
 use basalt_s3::names::{DELETE_MARKER, VERSION_ID};
 use basalt_s3::protocol::attributes::unquoted;
 use basalt_s3::protocol::encryption;
 use basalt_store::ObjectInfo;
 use basalt_store::rules::NS_PER_MS;
 use basalt_transport::outbound::Response;
-use basalt_wire::date;
 use http::Method;
 
 use super::{KeyReplication, Presence, encryption_name, header};

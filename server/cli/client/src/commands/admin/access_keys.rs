@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use basalt_wire::date;
-use basalt_wire::secret::{ACCESS_KEY_CHARACTERS, SECRET_CHARACTERS, random_text};
+use basalt_encoding::date;
+use basalt_encoding::secret::{ACCESS_KEY_CHARACTERS, SECRET_CHARACTERS, random_text};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 

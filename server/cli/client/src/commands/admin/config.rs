@@ -1,6 +1,6 @@
 //! `admin config`. The server exchanges settings as lines of `SUBSYSTEM[:TARGET] KEY=VALUE ...`.
 
-use basalt_wire::date;
+use basalt_encoding::date;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};

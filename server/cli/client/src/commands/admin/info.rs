@@ -89,7 +89,7 @@ pub(super) fn drive_problem(drive: &Value) -> Option<String> {
         (true, true) if all == 0 => Some(format!("{name}: healing")),
         (true, true) => {
             let [began, last] = ["started", "last_update"]
-                .map(|it| basalt_wire::date::parse_iso(healing[it].text()));
+                .map(|it| basalt_encoding::date::parse_iso(healing[it].text()));
             let seconds = last.unwrap_or(0).saturating_sub(began.unwrap_or(0)) / 1000;
             Some(format!(
                 "{name}: healing, {}",

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use basalt_wire::date;
+use basalt_encoding::date;
 use clap::Subcommand;
 use serde_json::{Value, json};
 

@@ -1,6 +1,6 @@
 //! `admin prometheus generate`: a scrape job and its token. It sends no request.
 
-use basalt_wire::percent;
+use basalt_encoding::percent;
 use clap::{Args, Subcommand};
 use jsonwebtoken::{Algorithm, EncodingKey, Header};
 use serde_json::json;

@@ -4,7 +4,7 @@
 //! understand, and a rule without conditions applies to the whole bucket, so only the plain form of
 //! each condition is sent.
 
-use basalt_wire::date;
+use basalt_encoding::date;
 use serde_json::{Map, Value, json};
 
 use super::rule::{conditions, filter_of, members};

@@ -12,7 +12,7 @@ use basalt_store::ClassParity;
 
 use crate::health::SetState;
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/operating/hardware.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/operating/hardware.md");
 
 #[test]
 fn parity_and_usable_space() {

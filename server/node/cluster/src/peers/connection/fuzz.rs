@@ -1,5 +1,6 @@
 //! Fuzzes peer frames and handshakes: each is parsed within its limits or rejected.
 
+use basalt_encoding::fuzz::{FuzzRng, run};
 use basalt_engine::buffer::{Buffer, SharedBuffer};
 use basalt_engine::request::{Reply, Request, RunRead, SmallShard};
 use basalt_engine::units::{
@@ -14,7 +15,6 @@ use basalt_net::wire::message::{
     Body, Call, CallAnswer, PositionReport, PositionState, ReceivedReplies, ReceivedRequests,
     VERSION, open_call, open_call_answer, pack_answers, pack_call, pack_call_answer, pack_requests,
 };
-use basalt_wire::fuzz::{FuzzRng, run};
 use bytes::Bytes;
 
 fn bodies() -> Vec<Vec<u8>> {

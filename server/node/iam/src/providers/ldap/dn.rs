@@ -132,7 +132,7 @@ fn write_value(f: &mut fmt::Formatter<'_>, value: &[u8]) -> fmt::Result {
 
 #[cfg(test)]
 mod tests {
-    use basalt_wire::fuzz::run;
+    use basalt_encoding::fuzz::run;
 
     use super::*;
 

@@ -3,10 +3,10 @@
 use std::io;
 use std::net::Ipv4Addr;
 
+use basalt_encoding::fuzz::run;
 use basalt_engine::seam::Clock;
 use basalt_engine::sim::Simulation;
 use basalt_transport::outbound::RawConnection;
-use basalt_wire::fuzz::run;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;

@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
-use basalt_wire::percent::encoded;
-use basalt_wire::secret::{Secret, random_text};
+use basalt_encoding::percent::encoded;
+use basalt_encoding::secret::{Secret, random_text};
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD as BASE64};
 use http::HeaderValue;

@@ -7,7 +7,7 @@ use aws_lc_rs::signature::{
     ECDSA_P384_SHA384_FIXED_SIGNING, EcdsaKeyPair, Ed25519KeyPair, KeyPair, RSA_PKCS1_SHA256,
     RSA_PKCS1_SHA512, RSA_PSS_SHA256, RSA_PSS_SHA384, RsaEncoding, RsaKeyPair,
 };
-use basalt_wire::fuzz::run;
+use basalt_encoding::fuzz::run;
 use serde_json::json;
 
 use super::key::Key as WebKey;

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use basalt_config::error::CommandError;
-use basalt_wire::percent;
-use basalt_wire::secret::Secret;
+use basalt_encoding::percent;
+use basalt_encoding::secret::Secret;
 
 use super::{Result, Settings, Tls};
 

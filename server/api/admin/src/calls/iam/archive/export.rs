@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 
+use basalt_encoding::date::iso;
 use basalt_iam::identity::{self, AccessKey, DirectoryEntry, Group, User};
 use basalt_iam::providers::{FederatedUser, Source};
-use basalt_wire::date::iso;
 
 use super::{Claims, GroupEntry, KeyEntry, Mapping, UserEntry, path};
 use crate::calls::archive;

@@ -7,12 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::pin::pin;
 
+use basalt_encoding::admin::error::{AdminError, Reason};
+use basalt_encoding::secret::Secret;
 use basalt_iam::identity::{AccessKey, DirectoryEntry, Group, User};
 use basalt_iam::policy::Json;
 use basalt_iam::providers::FederatedUser;
 use basalt_iam::providers::ldap::Dn;
-use basalt_wire::admin::error::{AdminError, Reason};
-use basalt_wire::secret::Secret;
 use futures_util::{StreamExt, stream};
 use serde_json::{Value, json};
 

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use basalt_encoding::admin::call::Parameters;
+use basalt_encoding::date::iso;
 use basalt_iam::identity::{Group, User};
-use basalt_wire::admin::call::Parameters;
-use basalt_wire::date::iso;
 use serde::Serialize;
 
 use crate::calls::iam::{Context, Result};

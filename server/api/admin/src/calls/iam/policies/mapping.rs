@@ -1,8 +1,8 @@
 //! Attaches and detaches the policies of local and LDAP users and groups.
 
+use basalt_encoding::admin::error::{AdminError, Reason};
+use basalt_encoding::date::iso;
 use basalt_iam::identity::{DirectoryEntry, Group, User};
-use basalt_wire::admin::error::{AdminError, Reason};
-use basalt_wire::date::iso;
 use serde::{Deserialize, Serialize};
 
 use super::{find, no_such_policy};

@@ -5,12 +5,12 @@
 
 use std::collections::BTreeSet;
 
+use basalt_encoding::admin::error::{AdminError, Reason};
 use basalt_iam::admin_caller::AdminCaller;
 use basalt_iam::identity::{AccessKey, DirectoryEntry};
 use basalt_iam::policy::Action;
 use basalt_iam::providers::ldap::{Directory, Dn, Entry};
 use basalt_iam::providers::{FederatedUser, Providers, Source};
-use basalt_wire::admin::error::{AdminError, Reason};
 
 use super::list::{conflicting_user_filters, keys_of, keys_of_one};
 use super::{AddServiceAccountRequest, make};

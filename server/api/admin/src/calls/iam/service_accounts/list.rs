@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use basalt_encoding::admin::error::{AdminError, Reason};
+use basalt_encoding::date::iso;
 use basalt_iam::identity::{AccessKey, SessionFilter, User};
 use basalt_iam::policy::{Action, DENIAL, Json, combined};
 use basalt_iam::providers::FederatedUser;
-use basalt_wire::admin::error::{AdminError, Reason};
-use basalt_wire::date::iso;
 use serde_json::{Value, json};
 
 use super::{no_such_key, temporary};

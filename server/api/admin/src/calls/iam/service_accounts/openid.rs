@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
+use basalt_encoding::admin::error::Reason;
 use basalt_iam::identity::AccessKey;
 use basalt_iam::policy::Action;
 use basalt_iam::providers::Source;
-use basalt_wire::admin::error::Reason;
 
 use super::list::{conflicting_user_filters, short};
 use crate::calls::iam::{Context, Result};

@@ -1,8 +1,8 @@
 //! Admin calls that list and revoke temporary credentials.
 
+use basalt_encoding::admin::error::{AdminError, Reason};
 use basalt_iam::identity::{AccessKey, IdentityUpdateError, Session, SessionFilter};
 use basalt_iam::policy::Action;
-use basalt_wire::admin::error::{AdminError, Reason};
 
 use crate::calls::iam::users::no_such_user;
 use crate::calls::iam::{Context, Error, Result};
