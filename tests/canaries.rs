@@ -16,7 +16,7 @@ use basalt_engine::request::{Digest, Reply, Request, SetMap};
 use basalt_engine::sim::WallSkew;
 use basalt_engine::units::{DriveIndex, Epoch, Incarnation, Key, PayloadId, SetIndex, Slot};
 use basalt_net::quorum::Quorums;
-use basalt_store::watermark::Watermark;
+use basalt_sets::watermark::Watermark;
 use basalt_world::contract::node_faults;
 use basalt_world::degraded::{self, Scenario};
 use basalt_world::mailbox::{SimHost, Tamper};

@@ -10,7 +10,7 @@ use basalt_cluster::supervisor::Sizes;
 use basalt_engine::seam::Clock;
 use basalt_engine::sim::{Latency, SimRuntime, Simulation, WallSkew};
 use basalt_net::quorum::Quorums;
-use basalt_store::error::SourceError;
+use basalt_sets::error::SourceError;
 use basalt_store::{Body, BodyDigests, Checksum, Condition, Put, Source, Span, StorageClass};
 use basalt_world::clients::{Shared, Workload};
 use basalt_world::drive_location::Place;

@@ -226,9 +226,9 @@ mod tests {
     use basalt_config::topology::{DriveEndpoint, Topology};
     use basalt_net::node::NodeIndex;
     use basalt_net::wire::handshake::Versions;
+    use basalt_sets::wrapping::WrappingKeys;
     use basalt_settings::DynamicConfig;
     use basalt_store::ClassParity;
-    use basalt_store::wrapping::WrappingKeys;
 
     use super::*;
     use crate::config::Output;

@@ -29,9 +29,9 @@ use basalt_http::console_endpoint::ConsoleEndpoint;
 use basalt_iam::users_file::{self, User};
 use basalt_kms::KmsConfig;
 use basalt_s3::protocol::virtual_hosts::Domains;
+use basalt_sets::wrapping::WrappingKeys;
 use basalt_settings::DynamicConfig;
 use basalt_store::ClassParity;
-use basalt_store::wrapping::WrappingKeys;
 use basalt_transport::certificates::{Certificates, TrustRoots};
 
 use crate::cli::{GlobalFlags, Server, minio_flags};

@@ -17,7 +17,8 @@ use basalt_engine::runtime::files::DriveStorage;
 use basalt_engine::runtime::{CoreRuntime, Options, start};
 use basalt_engine::seam::Storage;
 use basalt_engine::units::{Key, Keyspace};
-use basalt_store::{bucket_key, incarnation_of, version};
+use basalt_sets::version;
+use basalt_store::{bucket_key, incarnation_of};
 
 use crate::cli::Inspect;
 

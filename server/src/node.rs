@@ -72,13 +72,13 @@ use basalt_net::node::NodeIndex;
 use basalt_net::reachability::Reachability;
 use basalt_net::wire::handshake::ChannelKind;
 use basalt_s3::stats;
+use basalt_sets::payload::long_reads::LongReads;
+use basalt_sets::payload::sharing::SharedReads;
+use basalt_sets::sets::client_impact::ClientActivity;
+use basalt_sets::shared_memory::SharedMemory;
+use basalt_sets::staging::long_writes::LongWrites;
+use basalt_sets::warnings::Warnings;
 use basalt_settings::DynamicConfig;
-use basalt_store::payload::long_reads::LongReads;
-use basalt_store::payload::sharing::SharedReads;
-use basalt_store::sets::client_impact::ClientActivity;
-use basalt_store::shared_memory::SharedMemory;
-use basalt_store::staging::long_writes::LongWrites;
-use basalt_store::warnings::Warnings;
 use basalt_store::{Deployment, LOST_AFTER, PART_BYTES_MIN, Store};
 use basalt_transport::certificates::{Certificates, TrustRoots};
 use futures_util::future::{Either, join_all, select};
@@ -196,7 +196,7 @@ pub fn run(
     // Larger deployments keep huge pages: their speed matters more than their idle memory.
     let is_single_drive = config.sets.iter().flatten().count() == 1;
     let huge_pages = HugePages::new(is_single_drive).map_err(StartFailure::Thread)?;
-    basalt_store::set_name::init(&config.pool_sets);
+    basalt_sets::set_name::init(&config.pool_sets);
     check_address(config.address)?;
     let warnings = doubts::first_warnings(&config);
     let listed = config;
@@ -204,14 +204,14 @@ pub fn run(
         ControlFlow::Continue(formed) => formed,
         ControlFlow::Break(action) => return Ok(action),
     };
-    basalt_store::set_name::init_unlisted(plan.paths.unlisted().collect());
+    basalt_sets::set_name::init_unlisted(plan.paths.unlisted().collect());
     for set in plan.sets_without_quorum() {
         tracing::warn!(
             set = set.0,
             last_resort = basalt_cluster::LAST_RESORT,
             "starting without erasure {}: fewer than half of its drives were found. Requests for \
              its keys return 503 until you bring its nodes and drives online",
-            basalt_store::set_name::of(set)
+            basalt_sets::set_name::of(set)
         );
     }
     let takeover = NodeTakeover::of(&config, &plan)?;

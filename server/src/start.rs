@@ -21,8 +21,8 @@ use basalt_net::node::NodeIndex;
 use basalt_net::wire::handshake::Versions;
 use basalt_s3::auth::users;
 use basalt_s3::limits::{spool, throttle, timeouts};
+use basalt_sets::shared_memory::SharedMemory;
 use basalt_settings::{BaseConfig, DynamicConfig};
-use basalt_store::shared_memory::SharedMemory;
 use sha2::{Digest, Sha256};
 
 use crate::config::{ServerConfig, Settings};

@@ -13,7 +13,7 @@ use basalt_encoding::admin::encryption::encrypt_admin_body;
 use basalt_engine::units::DeploymentId;
 use basalt_harness::{Client, Cluster, SECRET, expect_ok, server_program, text};
 use basalt_s3_client::text_of;
-use basalt_store::placement::{partition, set_of};
+use basalt_sets::placement::{partition, set_of};
 use serde_json::{Value, json};
 
 const VARIABLES: [(&str, &str); 3] = [

@@ -22,7 +22,7 @@ use basalt_engine::drive_key::{DriveKey, encrypted_keys};
 use basalt_engine::superblock::MAGIC;
 use basalt_engine::units::{BLOCK_BYTES, Key};
 use basalt_harness::{Cluster, SECRET, USER, Variables, server_program};
-use basalt_store::wrapping::WrappingKeys;
+use basalt_sets::wrapping::WrappingKeys;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use rustix::fs::{SeekFrom, seek};

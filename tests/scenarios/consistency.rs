@@ -8,7 +8,7 @@ use std::time::Duration;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::Clock;
 use basalt_engine::units::{BlockCount, DriveIndex, SetIndex};
-use basalt_store::error::SourceError;
+use basalt_sets::error::SourceError;
 use basalt_store::testing::TestStore;
 use basalt_store::{
     BodyDigests, Checksum, Condition, Deletion, Error, Put, Source, StorageClass, Store,

@@ -10,7 +10,7 @@ use basalt_engine::generation::has_expired;
 use basalt_engine::request::{Member, Reply, Request};
 use basalt_engine::units::{DriveIndex, Keyspace, PayloadId, SetIndex};
 use basalt_jobs::Jobs;
-use basalt_store::error::SourceError;
+use basalt_sets::error::SourceError;
 use basalt_store::{
     BodyDigests, Checksum, Condition, Deletion, Error, NewUpload, Put, Source, StorageClass,
     Versioning, VersioningExclusions,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use basalt_engine::generation::has_expired;
 use basalt_engine::seam::Spawn;
 use basalt_engine::units::SetIndex;
-use basalt_store::error::SourceError;
+use basalt_sets::error::SourceError;
 use basalt_store::{
     BodyDigests, Checksum, Condition, Deletion, NewUpload, Put, Source, StorageClass,
 };

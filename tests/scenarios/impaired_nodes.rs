@@ -6,7 +6,7 @@ use std::time::Duration;
 use basalt_cluster::health;
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::units::SetIndex;
-use basalt_store::warnings::Warning;
+use basalt_sets::warnings::Warning;
 use basalt_store::{Body, Error, ObjectInfo, Span};
 use basalt_world::contract::checked_restarts::{await_readiness, may_stop};
 use basalt_world::monitor::{connectivity, inventory};

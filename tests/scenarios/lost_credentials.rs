@@ -8,9 +8,9 @@ use std::time::Duration;
 use basalt_encoding::secret::Secret;
 use basalt_engine::level::FeatureLevel;
 use basalt_iam::identity::{Error, Holder, Identities, IdentityUpdateError, Tier, User};
+use basalt_sets::wrapping::{WrappingKeys, cipher, seal};
 use basalt_store::Store;
 use basalt_store::testing::TestStore;
-use basalt_store::wrapping::{WrappingKeys, cipher, seal};
 use bytes::Bytes;
 use serde_json::json;
 

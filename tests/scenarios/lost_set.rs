@@ -6,7 +6,7 @@ use basalt_engine::seam::Random;
 use basalt_engine::sim::SimDisk;
 use basalt_engine::units::{Epoch, Key, Keyspace, SetIndex};
 use basalt_jobs::Jobs;
-use basalt_store::format::epoch;
+use basalt_sets::format::epoch;
 use basalt_store::{Deletion, List, VersionName};
 use basalt_world::node::Growth;
 use basalt_world::processes;

@@ -10,8 +10,8 @@ use basalt_engine::request::{Reply, Request};
 use basalt_engine::sim::Latency;
 use basalt_engine::units::{DriveIndex, SetIndex};
 use basalt_jobs::{Jobs, LifecyclePass};
-use basalt_store::rules::lifecycle::{NoncurrentExpiry, Rule, Rules};
-use basalt_store::rules::replication::{self, TargetId, Targets};
+use basalt_sets::rules::lifecycle::{NoncurrentExpiry, Rule, Rules};
+use basalt_sets::rules::replication::{self, TargetId, Targets};
 use basalt_store::{
     Condition, Deletion, ListVersions, ListedVersion, ReplicaOrigin, Stamps, Versioning,
     VersioningExclusions,

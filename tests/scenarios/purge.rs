@@ -8,9 +8,9 @@ use std::time::Duration;
 use basalt_cluster::workers::purge::PAUSE;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::units::{DriveIndex, Keyspace, SetIndex};
-use basalt_store::error::SourceError;
+use basalt_sets::error::SourceError;
+use basalt_sets::watermark::Watermark;
 use basalt_store::repair::progress::comparison_key;
-use basalt_store::watermark::Watermark;
 use basalt_store::{
     BodyDigests, Checksum, CompletionClaims, Condition, Deletion, Error, NewUpload, PartName, Put,
     Source, StorageClass, VersionName, Versioning, VersioningExclusions,

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::units::DriveIndex;
-use basalt_store::error::SourceError;
+use basalt_sets::error::SourceError;
 use basalt_store::{
     Body, BodyDigests, Checksum, CompletionClaims, Condition, NewUpload, ObjectInfo, PartName, Put,
     Source, Span, StorageClass,

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use basalt_engine::units::Key;
 use basalt_jobs::{Jobs, LifecyclePass, TierSweep};
-use basalt_store::rules::lifecycle::{Rule, Rules, Transition, TransitionTime};
+use basalt_sets::rules::lifecycle::{Rule, Rules, Transition, TransitionTime};
 use basalt_store::{Store, TierRequest};
 use basalt_world::scripted::{BUCKET, ScriptedCluster, Setting, tell};
 use bytes::Bytes;

@@ -13,9 +13,9 @@ use basalt_engine::units::{BlockCount, DriveIndex};
 use basalt_iam::identity::{
     AccessKey, Holder, IamRecord, Identities, NamedPolicy, Rights, TemporaryCredentials, User,
 };
+use basalt_sets::wrapping::WrappingKeys;
 use basalt_store::BucketSetting;
 use basalt_store::testing::{DRIVES, TestStore};
-use basalt_store::wrapping::WrappingKeys;
 use basalt_store::{Error, Store};
 use basalt_world::processes;
 use basalt_world::scripted::{BUCKET, Setting, tell};

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use basalt_config::stored::SecretCipher;
 use basalt_encoding::secret::Secret;
 use basalt_iam::identity::{Error, Identities, User};
+use basalt_sets::wrapping::WrappingKeys;
 use basalt_store::Store;
 use basalt_store::testing::TestStore;
-use basalt_store::wrapping::WrappingKeys;
 use bytes::Bytes;
 
 /// A node that has these root credentials and was given the previous ones.

@@ -10,7 +10,7 @@ use basalt_engine::Error as DriveError;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex};
 use basalt_jobs::{Jobs, LifecyclePass, TierSweep};
-use basalt_store::rules::lifecycle::{Expiration, Rule, Rules, Transition, TransitionTime};
+use basalt_sets::rules::lifecycle::{Expiration, Rule, Rules, Transition, TransitionTime};
 use basalt_store::{
     List, ListUploads, Listed, ListedUpload, NewUpload, TierRequest, Versioning,
     VersioningExclusions,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use basalt_engine::drive::SPOOL_KEY_NAME;
 use basalt_engine::request::Request;
 use basalt_engine::units::DriveIndex;
-use basalt_store::error::SourceError;
+use basalt_sets::error::SourceError;
 use basalt_store::{
     Body, BodyDigests, Checksum, Condition, ObjectBody, ObjectInfo, Put, Source, Span, StorageClass,
 };

@@ -7,8 +7,8 @@ use std::time::Duration;
 use basalt_config::pacing::UploadExpiry;
 use basalt_encoding::date;
 use basalt_engine::seam::Clock;
+use basalt_sets::warnings::Warning;
 use basalt_store::DAY_MS;
-use basalt_store::warnings::Warning;
 use basalt_world::node_failure::DETECTION;
 use futures_util::future::join;
 

@@ -26,7 +26,7 @@ use basalt_net::changes::BEACON_INTERVAL;
 use basalt_net::node::NodeIndex;
 use basalt_net::peer_clocks::Source;
 use basalt_s3::testing::TestRequest;
-use basalt_store::wrapping::WrappingKeys;
+use basalt_sets::wrapping::WrappingKeys;
 use basalt_store::{DAY_MS, Store};
 use basalt_world::clients::Shared;
 use basalt_world::node::{Machine, Node};

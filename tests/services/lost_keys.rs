@@ -9,7 +9,7 @@ use basalt_engine::seam::Clock;
 use basalt_fixture::key_hosts::{CACHE_TIME, KeyHosts, VAULT, Variables};
 use basalt_fixture::requests::master;
 use basalt_s3::protocol::encryption::{AES, ALGORITHM};
-use basalt_store::wrapping::WrappingKeys;
+use basalt_sets::wrapping::WrappingKeys;
 use futures_util::future::join;
 
 use super::cluster::Cluster;

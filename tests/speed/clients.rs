@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Clock, Spawn};
-use basalt_store::error::SourceError;
+use basalt_sets::error::SourceError;
 use basalt_store::{
     Body, BodyDigests, Checksum, CompletionClaims, Condition, Error, List, NewUpload, PartName,
     Put, Source, Span, StorageClass, Store,

@@ -17,7 +17,7 @@ use basalt_engine::sim::{Prng, SimDisk, SimRuntime, Simulation};
 use basalt_engine::superblock::SetCount;
 use basalt_engine::units::{BLOCK_BYTES, DriveIndex, SetIndex};
 use basalt_net::quorum::Quorums;
-use basalt_store::watermark::Watermark;
+use basalt_sets::watermark::Watermark;
 
 use super::clients::Shared;
 use super::convergence::come_to_rest;

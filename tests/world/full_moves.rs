@@ -210,7 +210,7 @@ impl Run {
         let key = object.expect("it has a record").key;
         let read = store.registers().read_key(set, &key).await.expect("all drives are online");
         let (slot, record) = read.head().expect("it has a record");
-        let which = basalt_store::version::VersionSelector::of(*slot, record);
+        let which = basalt_sets::version::VersionSelector::of(*slot, record);
         let operation = OperationId(store.runtime().random_u128());
         // No drive has a shard of this payload.
         let payloads = vec![Layout { payload: PayloadId(operation.0), ..record.payload(0) }];

@@ -11,7 +11,7 @@ use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::sim::SimRuntime;
 use basalt_engine::units::{DriveIndex, Incarnation, Key, Keyspace, OperationId, SetIndex, Slot};
 use basalt_engine::usage::Usage;
-use basalt_store::watermark::Watermark;
+use basalt_sets::watermark::Watermark;
 use futures_channel::oneshot;
 use futures_util::future::{Either, join_all, select};
 

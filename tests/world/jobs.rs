@@ -6,7 +6,7 @@ use basalt_cluster::job_router;
 use basalt_engine::seam::Spawn;
 use basalt_net::node::NodeIndex;
 use basalt_net::wire::message::call::{Call, CallAnswer};
-use basalt_store::payload::delegation::{Job, JobTransport};
+use basalt_sets::payload::delegation::{Job, JobTransport};
 use futures_channel::oneshot;
 use futures_util::future::LocalBoxFuture;
 

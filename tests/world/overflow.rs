@@ -9,9 +9,9 @@ use basalt_engine::request::Reply;
 use basalt_engine::sim::Prng;
 use basalt_engine::units::{DriveIndex, Keyspace, SetIndex};
 use basalt_net::quorum::Quorums;
-use basalt_store::format::overflow::{self, Overflow};
-use basalt_store::format::upload::upload_key;
-use basalt_store::register::range::Range;
+use basalt_sets::format::overflow::{self, Overflow};
+use basalt_sets::format::upload::upload_key;
+use basalt_sets::register::range::Range;
 use basalt_store::{Result, Store};
 
 use super::mailbox::{SimHost, Tamper};

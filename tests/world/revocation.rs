@@ -19,7 +19,7 @@ use basalt_iam::identity::{
     TemporaryCredentials, User,
 };
 use basalt_iam::policy::{AccessRequest, Action, Caller, Resource, Verdict, decide};
-use basalt_store::wrapping::WrappingKeys;
+use basalt_sets::wrapping::WrappingKeys;
 
 use super::clients::Shared;
 use super::node::{Machine, Node};

@@ -18,7 +18,7 @@ use basalt_engine::sim::{Prng, SimRuntime};
 use basalt_engine::units::SetIndex;
 use basalt_jobs::Jobs;
 use basalt_net::quorum::Quorums;
-use basalt_store::placement::assignment::Assignment;
+use basalt_sets::placement::assignment::Assignment;
 
 use super::clients::Shared;
 use super::convergence::{come_to_rest, judge_buckets};

@@ -12,7 +12,7 @@ use basalt_engine::seam::{Clock, Moment, Spawn};
 use basalt_engine::sim::{Latency, Prng, SimRuntime, Simulation, WallSkew};
 use basalt_engine::units::SetIndex;
 use basalt_net::quorum::Quorums;
-use basalt_store::error::SourceError;
+use basalt_sets::error::SourceError;
 use basalt_store::{
     Body, BodyDigests, Checksum, CompletionClaims, Condition, NewUpload, PartName, Put, Source,
     Span, StorageClass, Written,

@@ -15,8 +15,8 @@ use basalt_engine::record::RetentionMode;
 use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::sim::Prng;
 use basalt_engine::units::SetIndex;
+use basalt_sets::version::VersionName;
 use basalt_store::BucketSetting;
-use basalt_store::version::VersionName;
 use basalt_store::{Lock, Period, Result, Store, Versioning};
 use bytes::Bytes;
 

@@ -21,8 +21,8 @@ use basalt_net::reachability::Reachability;
 use basalt_net::view::{View, Views};
 use basalt_net::wire::handshake::ChannelKind;
 use basalt_net::wire::message::{Call, CallAnswer, PoolState, PositionReport};
-use basalt_store::payload::delegation::Job;
-use basalt_store::sets::client_impact::CLIENTS_REPORT;
+use basalt_sets::payload::delegation::Job;
+use basalt_sets::sets::client_impact::CLIENTS_REPORT;
 use futures_channel::oneshot;
 use futures_util::future::LocalBoxFuture;
 

@@ -66,7 +66,7 @@ fn portable_crc64(bytes: &[u8]) -> u64 {
     crc_fast::checksum(CrcAlgorithm::Crc64Nvme, bytes)
 }
 
-/// [`crc64`] of each block.
+/// [`crc64()`] of each block.
 pub fn block_crcs(blocks: &[u8]) -> impl Iterator<Item = u64> {
     blocks.chunks(BLOCK_BYTES).map(block_crc)
 }

@@ -7,7 +7,7 @@ use std::fmt;
 use basalt_config::environment::Environment;
 use basalt_config::error::CommandError;
 use basalt_config::parse::is_on;
-use basalt_store::wrapping::WrappingKeys;
+use basalt_sets::wrapping::WrappingKeys;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 

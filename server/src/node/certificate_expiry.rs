@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use basalt_encoding::date::precise;
 use basalt_engine::seam::Clock;
+use basalt_sets::warnings::Warning;
 use basalt_store::Store;
-use basalt_store::warnings::Warning;
 use basalt_transport::tls::Acceptor;
 
 const INTERVAL: Duration = Duration::from_secs(10);

@@ -9,8 +9,8 @@ use basalt_cluster::health::Overview;
 use basalt_engine::node_clock::NodeClock;
 use basalt_engine::runtime::{CoreId, CoreRuntime};
 use basalt_engine::seam::{Clock, Spawn};
+use basalt_sets::warnings::Warnings;
 use basalt_store::Store;
-use basalt_store::warnings::Warnings;
 
 use super::bootstrap::distributed;
 use super::{DriveSlot, NodeConfig, Shared, takeover};

@@ -21,7 +21,7 @@ use basalt_net::node::NodeIndex;
 use basalt_net::reachability::Reachability;
 use basalt_net::service::{self, PeerServeError};
 use basalt_net::wire::handshake::{ChannelKind, Identity};
-use basalt_store::shared_memory::SharedMemory;
+use basalt_sets::shared_memory::SharedMemory;
 use basalt_transport::stream::HttpStream;
 use basalt_transport::tls::Acceptor;
 use futures_channel::oneshot::{self, Receiver, Sender};

@@ -3,9 +3,9 @@
 use basalt_admin::status::activity::{self, ActivityReporter};
 use basalt_admin::status::{offline_drives, sessions, traffic};
 use basalt_cluster::format::command_line::Paths;
+use basalt_sets::payload::delegation::Job;
+use basalt_sets::sets::client_impact::CLIENTS_REPORT;
 use basalt_store::Store;
-use basalt_store::payload::delegation::Job;
-use basalt_store::sets::client_impact::CLIENTS_REPORT;
 use serde_json::json;
 use std::rc::Rc;
 use std::sync::Arc;

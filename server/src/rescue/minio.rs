@@ -20,8 +20,9 @@ use basalt_minio::{
     Drive, DriveError, DriveId, Drives, Entry, ListQuery, LocalFiles, Reply, Request,
 };
 use basalt_rescue::{Finding, Severity, Totals};
+use basalt_sets::set_name;
+use basalt_store::Store;
 use basalt_store::minio::{FileRemover, Phase, Removal, awaits_import, is_too_long};
-use basalt_store::{Store, set_name};
 use futures_util::future::LocalBoxFuture;
 
 use super::RescueConfig;

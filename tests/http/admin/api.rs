@@ -4,8 +4,8 @@ use basalt_admin::status::usage_cache::{UsageCache, UsageSnapshot};
 use basalt_fixture::admin::{ROOT, Signer, ask, put_sealed, put_text, send, text};
 use basalt_fixture::world::{Response, World, world};
 use basalt_s3::testing::{ALICE, CAROL, TestRequest};
+use basalt_sets::wrapping::WrappingKeys;
 use basalt_store::testing::settle_all;
-use basalt_store::wrapping::WrappingKeys;
 use serde_json::{Value, json};
 
 /// Of no body.

@@ -6,7 +6,7 @@ use basalt_fixture::requests::{
     COMPRESS_ALL, begin, complete, compressible, content_md5, keyed, put_part,
 };
 use basalt_fixture::world::{World, crc32, etag, payloads, plain, refused};
-use basalt_store::compression::CompressionCounts;
+use basalt_sets::compression::CompressionCounts;
 use basalt_store::testing::settle_all;
 
 use crate::conformance::unknown_length;

@@ -12,7 +12,7 @@ use basalt_s3::protocol::encryption::{
 use basalt_s3::testing::tarballs::tar;
 use basalt_s3::testing::{TestRequest, bytes};
 use basalt_services::rewrap;
-use basalt_store::wrapping::WrappingKeys;
+use basalt_sets::wrapping::WrappingKeys;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 

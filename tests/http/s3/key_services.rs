@@ -15,8 +15,8 @@ use basalt_fixture::world::{Response, World, refused, world};
 use basalt_s3::protocol::encryption::{AES, ALGORITHM, KEY_ID, KMS};
 use basalt_s3::testing::NOW_MS;
 use basalt_services::rewrap;
+use basalt_sets::wrapping::WrappingKeys;
 use basalt_store::testing::WALL_START_MS;
-use basalt_store::wrapping::WrappingKeys;
 use serde_json::json;
 
 const BODY: &[u8] = b"a secret";

@@ -11,7 +11,7 @@ use basalt_engine::units::{Key, Keyspace, SetIndex};
 use basalt_fixture::world::{World, payloads};
 use basalt_notify::webhook::targets;
 use basalt_s3::testing::{NOW_MS, bytes};
-use basalt_store::shared_memory::SharedMemory;
+use basalt_sets::shared_memory::SharedMemory;
 use basalt_store::testing::TestStore;
 use bytes::Bytes;
 

@@ -20,8 +20,8 @@ use basalt_cluster::runner::{Ownership, Runner};
 use basalt_fixture::admin::{ROOT, TestAdminResponse, ask, put_sealed};
 use basalt_fixture::world::{Response, World, refused};
 use basalt_s3::testing::{ACCESS, CAROL, NOW_MS, SECRET, TestRequest};
+use basalt_sets::wrapping::WrappingKeys;
 use basalt_store::testing::{TestStore, free_orphans, settle_all};
-use basalt_store::wrapping::WrappingKeys;
 use basalt_transport::outbound::{self, OutboundRequest};
 use serde_json::{Value, json};
 

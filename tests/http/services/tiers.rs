@@ -11,7 +11,7 @@ use basalt_fixture::admin::{ROOT, TestAdminResponse, ask, put_sealed};
 use basalt_fixture::world::{World, refused, world};
 use basalt_jobs::{Jobs, LifecyclePass};
 use basalt_s3::testing::{ALICE, bytes};
-use basalt_store::wrapping::WrappingKeys;
+use basalt_sets::wrapping::WrappingKeys;
 use basalt_transport::outbound::testing::response;
 use basalt_transport::outbound::{OutboundRequest, Response};
 use base64::Engine;

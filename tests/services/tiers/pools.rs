@@ -7,9 +7,9 @@ use std::time::Duration;
 use basalt_engine::seam::Clock;
 use basalt_engine::units::{Incarnation, Key, Keyspace, SetIndex};
 use basalt_jobs::Jobs;
+use basalt_sets::format::set_keys::SET_TIER_REFERENCES;
+use basalt_sets::register::range::Range;
 use basalt_store::Store;
-use basalt_store::format::set_keys::SET_TIER_REFERENCES;
-use basalt_store::register::range::Range;
 use basalt_world::node_failure::{DETECTION, await_work};
 use bytes::Bytes;
 

@@ -14,7 +14,7 @@ use basalt_engine::seam::{Clock, Moment, Spawn};
 use basalt_engine::sim::{Latency, Prng, SimDisk};
 use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex};
 use basalt_jobs::{Backup, Jobs, PoolError, Recode};
-use basalt_store::register::range::Range;
+use basalt_sets::register::range::Range;
 use basalt_store::{Error, Versioning};
 use futures_util::future::join_all;
 

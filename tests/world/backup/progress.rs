@@ -3,7 +3,7 @@
 use basalt_engine::record::{Kind, Layout};
 use basalt_engine::units::{Key, Keyspace, SetIndex};
 use basalt_net::layout::PARTITIONS;
-use basalt_store::register::range::Range;
+use basalt_sets::register::range::Range;
 use basalt_store::{Result, StorageClass};
 use futures_util::future::try_join_all;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use basalt_engine::record::COPY_BYTES_MAX;
 use basalt_engine::seam::Clock;
 use basalt_engine::sim::{Prng, SimRuntime};
-use basalt_store::error::SourceError;
+use basalt_sets::error::SourceError;
 use basalt_store::{BodyDigests, Checksum, Source, Span};
 use bytes::{Bytes, BytesMut};
 use md5::{Digest, Md5};

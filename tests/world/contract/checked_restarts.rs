@@ -11,7 +11,7 @@ use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::sim::Prng;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, SetIndex};
-use basalt_store::error::SourceError;
+use basalt_sets::error::SourceError;
 use basalt_store::{BodyDigests, Checksum, Condition, Put, Source, StorageClass};
 use bytes::Bytes;
 use futures_channel::oneshot;

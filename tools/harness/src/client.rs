@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use basalt_s3_client::{self, Access, Answer, Credentials, Payload};
+use basalt_s3_client::{self as s3, Access, Answer, Credentials, Payload};
 
 const TIMEOUT: Duration = Duration::from_secs(300);
 /// Retries after status 503 go on for a minute.

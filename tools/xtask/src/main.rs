@@ -38,7 +38,7 @@ mod workspace;
 
 use std::process::ExitCode;
 
-use basalt_s3_client;
+use basalt_s3_client as s3;
 use clap::{Parser, Subcommand};
 
 use workspace::Build;

@@ -11,7 +11,7 @@ pub(super) const POLYNOMIAL: u64 = 0x9a6c_9329_ac4b_c9b5;
 /// A block has 2^15 bits.
 const BLOCK_BITS_LOG: u32 = crate::units::BLOCK_BYTES.ilog2() + 3;
 
-/// Computes [`super::crc64`] incrementally.
+/// Computes [`super::crc64()`] incrementally.
 #[derive(Default)]
 pub struct Crc64(u64);
 

@@ -14,7 +14,7 @@ use basalt_s3::error::{Code, S3Error};
 use basalt_s3::protocol::response::{self, S3Response, S3ResponseBody};
 use basalt_s3::protocol::target::Query;
 use basalt_s3_client::{Access, Credentials, Trust};
-use basalt_store::shared_memory::{Charge, SharedMemory};
+use basalt_sets::shared_memory::{Charge, SharedMemory};
 use basalt_transport::certificates::TrustRoots;
 use bytes::Bytes;
 use futures_channel::mpsc;

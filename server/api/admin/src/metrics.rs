@@ -29,9 +29,9 @@ use basalt_engine::units::DriveIndex;
 use basalt_engine::usage::Usage;
 use basalt_net::node::NodeIndex;
 use basalt_s3::stats::{ApiCounts, BucketCounts, Counts, FIRST_BYTE_MS, Rejection};
+use basalt_sets::key_service::KeyServiceCounters;
+use basalt_sets::warnings::Warnings;
 use basalt_store::Bucket;
-use basalt_store::key_service::KeyServiceCounters;
-use basalt_store::warnings::Warnings;
 
 use crate::status::activity::ActivityReporter;
 use gather::CoreCollector;

@@ -11,8 +11,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use basalt_engine::seam::Moment;
-use basalt_store::lru::Lru;
-use basalt_store::shared_memory::{Charge, Purpose, SharedMemory};
+use basalt_sets::lru::Lru;
+use basalt_sets::shared_memory::{Charge, Purpose, SharedMemory};
 use bytes::Bytes;
 
 use crate::records::Entry;

@@ -8,7 +8,7 @@ use basalt_encoding::hex::hex_into;
 use basalt_engine::seam::Random;
 use basalt_s3::auth::CatalogCaller;
 use basalt_s3::error::S3Error;
-use basalt_store::rules::replication::uuid;
+use basalt_sets::rules::replication::uuid;
 
 use crate::access::require_objects;
 use crate::error::{Error, Result};

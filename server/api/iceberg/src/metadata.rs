@@ -264,8 +264,7 @@ fn history_length(properties: &Properties, name: &str, default: usize) -> Result
 
 /// Applies `assign-uuid`. A UUID is assigned once.
 fn assign_uuid(uuid: &mut String, new: String) -> Result<()> {
-    if !basalt_store::version::is_uuid(&new)
-        || !(uuid.is_empty() || uuid.eq_ignore_ascii_case(&new))
+    if !basalt_sets::version::is_uuid(&new) || !(uuid.is_empty() || uuid.eq_ignore_ascii_case(&new))
     {
         return Err(invalid(format!(
             "Cannot assign the UUID {new:?}: it is malformed, or another is already assigned."

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 
 use basalt_engine::checksum::crc64;
 use basalt_engine::record::Etag;
-use basalt_store::shared_memory::Charge;
-use basalt_store::version::is_uuid;
+use basalt_sets::shared_memory::Charge;
+use basalt_sets::version::is_uuid;
 use basalt_store::{Condition, Deletion, ListedObject};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;

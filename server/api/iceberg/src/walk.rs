@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use basalt_engine::seam::Clock;
-use basalt_store::shared_memory::Charge;
+use basalt_sets::shared_memory::Charge;
 use futures_util::future::{LocalBoxFuture, join_all};
 use sha2::{Digest, Sha256};
 

@@ -12,7 +12,7 @@ use basalt_s3::auth::Authorizer;
 use basalt_s3::bucket::replication::config::ReplicationConfig;
 use basalt_s3::events::Notifier;
 use basalt_s3::limits::timeouts::ConnectionWatchdog;
-use basalt_store::rules::replication::uuid;
+use basalt_sets::rules::replication::uuid;
 use basalt_store::{Bucket, Store};
 use bytes::Bytes;
 use futures_util::lock::Mutex;

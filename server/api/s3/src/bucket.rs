@@ -37,7 +37,7 @@ use crate::events::Notifier;
 use crate::limits::timeouts::ConnectionWatchdog;
 use crate::protocol;
 use crate::protocol::body::document;
-use crate::protocol::configuration::{Configuration, Ownership, grants_to_others};
+use crate::protocol::configuration::{Ownership, grants_to_others};
 use crate::protocol::extensions::is_forced;
 use crate::protocol::request::{OWNER_ID, OWNER_NAME, Request};
 use crate::protocol::response::{self, S3Response};

@@ -13,8 +13,8 @@ use basalt_encoding::date;
 use basalt_encoding::hex::hex_into;
 use basalt_encoding::xml::Writer;
 use basalt_iam::{identity, providers};
+use basalt_sets::error::SourceError;
 use basalt_store::VersionName;
-use basalt_store::error::SourceError;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use http::header::{ALLOW, LAST_MODIFIED};
@@ -388,7 +388,7 @@ impl From<basalt_store::EncryptionError> for S3Error {
                 return Self::new(Code::ServiceUnavailable, reason);
             }
             F::Service(error) => {
-                use basalt_store::key_service::KeyServiceErrorKind as K;
+                use basalt_sets::key_service::KeyServiceErrorKind as K;
                 let code = match error.kind {
                     K::NoSuchKey => Code::KmsKeyNotFound,
                     K::Refused | K::Mismatch | K::KeyExists => Code::KmsKeyDisabled,

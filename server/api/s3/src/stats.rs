@@ -66,7 +66,7 @@ pub struct Counts {
     pub frames: u64,
     pub core_messages: u64,
     pub windows: basalt_store::WindowCounts,
-    pub compression: basalt_store::compression::CompressionCounts,
+    pub compression: basalt_sets::compression::CompressionCounts,
     pub replicated: ReplicationCounts,
     pub replication_targets: Vec<replication::TargetMetrics>,
     /// By bucket.

@@ -9,7 +9,7 @@ use basalt_cluster::runner::{
 };
 use basalt_engine::seam::Spawn;
 use basalt_iam::identity::{Identities, KeyRenewal};
-use basalt_store::wrapping::RewrapStep;
+use basalt_sets::wrapping::RewrapStep;
 use basalt_store::{ROTATION_INTERVAL, Rewrapper, Store};
 
 struct KeyRewrap(Rewrapper);

@@ -341,6 +341,7 @@ fn malformed(what: &str) -> io::Error {
 }
 
 #[cfg(test)]
+#[expect(clippy::disallowed_methods, reason = "a server runs on a thread of its own")]
 mod tests {
     use std::net::TcpListener;
 

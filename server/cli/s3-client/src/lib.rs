@@ -2,7 +2,6 @@
 //! client, no parsing beyond what is asked for, large bodies neither copied nor kept. All I/O here blocks.
 //!
 //! The tests use it too, so it shares no code with the server.
-#![expect(clippy::disallowed_methods, reason = "a client uses real time and is never simulated")]
 
 mod access;
 mod checked;

@@ -49,7 +49,7 @@ pub struct OutboundRequest {
     /// The time-out of one attempt, from the look-up of the name to the end of the response.
     pub timeout: Duration,
     pub progress: Progress,
-    /// Makes [`client`] apply `timeout` only to a lack of progress: see [`Progress::too_slow`].
+    /// Makes [`client()`] apply `timeout` only to a lack of progress: see [`Progress::too_slow`].
     pub may_be_slow: bool,
 }
 
@@ -68,7 +68,7 @@ pub struct OutboundError {
     pub reason: String,
 }
 
-/// Sends requests on one core; [`client`] makes one.
+/// Sends requests on one core; [`client()`] makes one.
 pub type OutboundClient =
     Rc<dyn Fn(OutboundRequest) -> LocalBoxFuture<'static, Result<Response, OutboundError>>>;
 

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use basalt_engine::seam::{Clock, SpawnBlocking};
 use basalt_jobs::Jobs;
-use basalt_store::warnings::{Warning, Warnings};
+use basalt_sets::warnings::{Warning, Warnings};
 use basalt_store::{Error, Result, Store};
 use bytes::Bytes;
 

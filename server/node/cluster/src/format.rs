@@ -40,7 +40,7 @@ use basalt_engine::units::{DeploymentId, DriveId, DriveIndex, Epoch, SetIndex};
 use basalt_net::node::NodeIndex;
 use basalt_net::quorum::Quorums;
 use basalt_net::wire::message::PositionState;
-use basalt_store::format::epoch;
+use basalt_sets::format::epoch;
 
 pub use error::{BootstrapWait, FormatReason, LayoutMismatch};
 

@@ -29,8 +29,8 @@ use basalt_engine::runtime::{CoreId, CoreRuntime};
 use basalt_engine::seam::Clock;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, SetIndex};
+use basalt_sets::warnings::Warning;
 use basalt_store::Store;
-use basalt_store::warnings::Warning;
 use futures_util::FutureExt;
 use futures_util::future::{LocalBoxFuture, WeakShared, join_all};
 

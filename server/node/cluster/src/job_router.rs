@@ -1,4 +1,4 @@
-//! Carries the jobs of [`basalt_store::payload::delegation`] to other nodes and to this node's cores, and their results
+//! Carries the jobs of [`basalt_sets::payload::delegation`] to other nodes and to this node's cores, and their results
 //! back.
 
 use std::cell::{Cell, RefCell};
@@ -11,8 +11,8 @@ use basalt_engine::seam::Spawn;
 use basalt_jobs::Jobs;
 use basalt_net::node::NodeIndex;
 use basalt_net::wire::message::call::{Call, CallAnswer};
+use basalt_sets::payload::delegation::{Job, JobTransport};
 use basalt_store::Store;
-use basalt_store::payload::delegation::{Job, JobTransport};
 use futures_channel::oneshot;
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;

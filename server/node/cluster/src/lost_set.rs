@@ -12,9 +12,10 @@ use basalt_engine::seam::Clock;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveId, DriveIndex, Epoch, SetIndex};
 use basalt_net::wire::message::VERSION_LOST_SETS;
-use basalt_store::format::epoch;
-use basalt_store::placement::PARTITIONS;
-use basalt_store::{Store, set_name};
+use basalt_sets::format::epoch;
+use basalt_sets::placement::PARTITIONS;
+use basalt_sets::set_name;
+use basalt_store::Store;
 use futures_util::future::LocalBoxFuture;
 
 /// Longer than a newly opened drive holds requests for its rollback check.

@@ -22,8 +22,8 @@ use basalt_jobs::{Jobs, ReshapePhase};
 use basalt_net::node::NodeIndex;
 use basalt_net::view::{View, Views};
 use basalt_net::wire::message::PoolState;
+use basalt_sets::sets::query::STEP_DEADLINE;
 use basalt_store::Store;
-use basalt_store::sets::query::STEP_DEADLINE;
 use futures_util::future::join_all;
 
 use crate::format::command_line::{Planner, ShorterLine};

@@ -33,8 +33,8 @@ use std::sync::Arc;
 use basalt_config::environment::Environment;
 use basalt_config::stored::SecretCipher;
 use basalt_engine::units::Incarnation;
+use basalt_sets::wrapping::WrappingKeys;
 use basalt_store::Store;
-use basalt_store::wrapping::WrappingKeys;
 use bytes::Bytes;
 
 use crate::providers::ldap;

@@ -13,7 +13,7 @@ use basalt_engine::seam::{Clock, Random};
 use basalt_engine::snapshot::{Answer, Step, Verification};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{BlockCount, BlockIndex, DriveIndex, SetIndex};
-use basalt_store::placement::assignment::control::Decommission;
+use basalt_sets::placement::assignment::control::Decommission;
 use basalt_store::{Error, Result, StorageClass, Store};
 use futures_util::future::join_all;
 

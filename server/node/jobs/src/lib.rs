@@ -17,8 +17,8 @@ mod tiering;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Weak;
 
+use basalt_sets::payload::admission::Admission;
 use basalt_store::Store;
-use basalt_store::payload::admission::Admission;
 
 pub use backup::{Backup, DriveSnapshot};
 pub use conversion::Converter;

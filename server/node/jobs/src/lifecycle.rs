@@ -17,18 +17,18 @@ use std::time::Duration;
 
 use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::units::{Incarnation, SetIndex};
-use basalt_store::api::{
+use basalt_sets::api::{
     Bucket, Condition, Deleted, Deletion, ListUploads, ListVersions, ListedUpload, ListedVersion,
     UploadsFrom, VersionsFrom,
 };
-use basalt_store::error::{Error, Result};
-use basalt_store::object::extension::check_removal;
-use basalt_store::payload::tier::outages::Outages;
-use basalt_store::register::skipped::SkippedItems;
-use basalt_store::replication_queue::tasks::DeleteOrigin;
-use basalt_store::rules::lifecycle::{
+use basalt_sets::error::{Error, Result};
+use basalt_sets::payload::tier::outages::Outages;
+use basalt_sets::register::skipped::SkippedItems;
+use basalt_sets::rules::lifecycle::{
     Action, DueExpiry, Rules, Scan, ScannedVersion, VersionEvaluator, VersionPosition,
 };
+use basalt_store::object::extension::check_removal;
+use basalt_store::replication_queue::tasks::DeleteOrigin;
 use basalt_store::{DAY_MS, RulesRevision, Store};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;

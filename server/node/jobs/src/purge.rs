@@ -18,8 +18,8 @@ use basalt_engine::generation::{has_expired, is_turning};
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::Random;
 use basalt_engine::units::{Incarnation, Key, Keyspace, SetIndex};
+use basalt_sets::error::Result;
 use basalt_store::Store;
-use basalt_store::error::Result;
 use futures_util::future::LocalBoxFuture;
 
 use crate::Jobs;
@@ -252,8 +252,8 @@ impl Purger {
 
 #[cfg(test)]
 mod tests {
-    use basalt_store::api::{Condition, Deletion, Put, StorageClass};
-    use basalt_store::staging::stage::BytesSource;
+    use basalt_sets::api::{Condition, Deletion, Put, StorageClass};
+    use basalt_sets::staging::stage::BytesSource;
     use basalt_store::testing::{TestStore, settle_all};
     use bytes::Bytes;
 

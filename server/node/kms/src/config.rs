@@ -10,7 +10,7 @@ use basalt_config::error::CommandError;
 use basalt_config::topology::ellipses::Pattern;
 use basalt_encoding::duration::parse_duration;
 use basalt_encoding::secret::Secret;
-use basalt_store::key_service::{KeyServiceCounters, KeyServiceError};
+use basalt_sets::key_service::{KeyServiceCounters, KeyServiceError};
 use basalt_transport::certificates::{CertificateLoadError, ClientCertificate, TrustRoots};
 use basalt_transport::outbound::{Origin, masked};
 use http::{HeaderValue, Uri};

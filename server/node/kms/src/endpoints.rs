@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::Clock;
-use basalt_store::key_service::{KeyServiceCounters, KeyServiceError, KeyServiceErrorKind};
+use basalt_sets::key_service::{KeyServiceCounters, KeyServiceError, KeyServiceErrorKind};
 use basalt_transport::outbound::{OutboundRequest, Route, Scope, Transport};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;

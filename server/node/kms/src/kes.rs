@@ -4,9 +4,7 @@ pub(crate) mod takeover;
 
 use std::collections::BTreeSet;
 
-use basalt_store::key_service::{
-    DataKey, EndpointStatus, KeyService, KeyServiceError, ServiceCall,
-};
+use basalt_sets::key_service::{DataKey, EndpointStatus, KeyService, KeyServiceError, ServiceCall};
 use basalt_transport::certificates::ClientCertificate;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;

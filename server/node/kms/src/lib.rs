@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use basalt_engine::handle::RuntimeHandle;
 use basalt_minio::KesDecrypt;
-use basalt_store::key_service::{KeyService, KeyServiceCounters, KeyServices};
+use basalt_sets::key_service::{KeyService, KeyServiceCounters, KeyServices};
 use basalt_transport::certificates::TrustRoots;
 use basalt_transport::outbound::Transport;
 

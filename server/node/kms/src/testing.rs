@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use basalt_store::wrapping::{cipher, open, random, seal};
+use basalt_sets::wrapping::{cipher, open, random, seal};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde_json::{Value, json};

@@ -6,7 +6,7 @@ use basalt_config::environment::Environment;
 use basalt_config::error::CommandError;
 use basalt_engine::seam::Clock;
 use basalt_engine::sim::{SimRuntime, Simulation};
-use basalt_store::key_service::{KeyService, KeyServiceErrorKind as Kind};
+use basalt_sets::key_service::{KeyService, KeyServiceErrorKind as Kind};
 use basalt_transport::certificates::TrustRoots;
 use basalt_transport::outbound::testing::{Mock, response};
 use futures_util::future::join_all;

@@ -5,9 +5,7 @@ pub(crate) mod login;
 use std::time::Duration;
 
 use basalt_encoding::secret::Secret;
-use basalt_store::key_service::{
-    DataKey, EndpointStatus, KeyService, KeyServiceError, ServiceCall,
-};
+use basalt_sets::key_service::{DataKey, EndpointStatus, KeyService, KeyServiceError, ServiceCall};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use futures_util::future::{LocalBoxFuture, join_all};

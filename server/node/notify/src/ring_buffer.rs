@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use basalt_store::shared_memory::{Charge, Purpose, SharedMemory};
+use basalt_sets::shared_memory::{Charge, Purpose, SharedMemory};
 
 pub(crate) struct Ring<T> {
     entries: VecDeque<Entry<T>>,

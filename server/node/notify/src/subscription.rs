@@ -5,7 +5,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use basalt_net::wire::message::call::{StreamBatch, Topic};
-use basalt_store::shared_memory::{Account, CHARGE_BYTES_MIN, Charge, Purpose, SharedMemory};
+use basalt_sets::shared_memory::{Account, CHARGE_BYTES_MIN, Charge, Purpose, SharedMemory};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Clock, Moment};
-use basalt_store::shared_memory::SharedMemory;
+use basalt_sets::shared_memory::SharedMemory;
 use basalt_store::{LastError, Store};
 use basalt_transport::outbound::{OutboundClient, Service, Transport};
 use bytes::Bytes;

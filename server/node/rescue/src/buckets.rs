@@ -10,12 +10,12 @@ use basalt_engine::units::{
     DeploymentId, Incarnation, KEY_PREFIX_BYTES, Key, Keyspace, OperationId, SetIndex, Slot,
     VersionId,
 };
-use basalt_store::format::bucket::{State, Value};
-use basalt_store::placement::assignment::Assignment;
-use basalt_store::placement::partition;
-use basalt_store::register::bucket_record::NAME_PREFIX;
-use basalt_store::register::routing::assignment_key;
-use basalt_store::version::archived_in;
+use basalt_sets::format::bucket::{State, Value};
+use basalt_sets::placement::assignment::Assignment;
+use basalt_sets::placement::partition;
+use basalt_sets::register::bucket_record::NAME_PREFIX;
+use basalt_sets::register::routing::assignment_key;
+use basalt_sets::version::archived_in;
 use basalt_store::{Versioning, bucket_key, incarnation_of};
 use bytes::Bytes;
 

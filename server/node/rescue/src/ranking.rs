@@ -14,7 +14,7 @@ use basalt_engine::generation::is_end;
 use basalt_engine::record::{Fields, Kind, PayloadForm, Record};
 use basalt_engine::units::{DriveIndex, SetIndex, Slot};
 use basalt_net::cross_set::Ballot;
-use basalt_store::format::{copy_state, forwarding};
+use basalt_sets::format::{copy_state, forwarding};
 use bytes::Bytes;
 
 /// One record as one drive has it.

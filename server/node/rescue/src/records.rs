@@ -14,13 +14,13 @@ use basalt_engine::record::{Fields, Kind, PayloadForm, Record};
 use basalt_engine::seam::Storage;
 use basalt_engine::tree::scan::successor_name;
 use basalt_engine::units::{Key, Keyspace, OperationId, SetIndex, Slot};
-use basalt_store::Store;
-use basalt_store::format::set_keys::belongs_to_set;
-use basalt_store::lru::Lru;
-use basalt_store::register::routing::assignment_key;
-use basalt_store::version::{
+use basalt_sets::format::set_keys::belongs_to_set;
+use basalt_sets::lru::Lru;
+use basalt_sets::register::routing::assignment_key;
+use basalt_sets::version::{
     Removal, VersionSelector, archived_in, archives_of, generation_of, is_null,
 };
+use basalt_store::Store;
 
 use crate::buckets::Buckets;
 use crate::drives::{Drives, MergedPage, States};

@@ -6,8 +6,8 @@ use basalt_engine::drive::KeyRange;
 use basalt_engine::record::Kind;
 use basalt_engine::seam::Storage;
 use basalt_engine::units::{Incarnation, Key, Keyspace, SetIndex};
-use basalt_store::set_name;
-use basalt_store::version::archived_in;
+use basalt_sets::set_name;
+use basalt_sets::version::archived_in;
 use futures_channel::mpsc;
 use futures_util::StreamExt;
 

@@ -3,7 +3,7 @@
 use basalt_config::catalog::{COMPRESSED_EXTENSIONS, COMPRESSED_MIME_TYPES};
 use basalt_config::environment::Environment;
 use basalt_config::parse::{is_on, parse_or_warn};
-use basalt_store::compression::Policy;
+use basalt_sets::compression::Policy;
 
 /// Earlier releases ignored these variables, so a wrong value gets a warning and stops no node.
 pub(crate) fn policy(environment: &Environment) -> Option<Policy> {

@@ -17,7 +17,8 @@ use basalt_encoding::allowed_origins::Origins;
 use basalt_engine::drive::ScrubRate;
 use basalt_iam::providers::Providers;
 use basalt_notify::webhook::{self, Target};
-use basalt_store::{ClassParity, compression};
+use basalt_sets::compression;
+use basalt_store::ClassParity;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DynamicConfig {

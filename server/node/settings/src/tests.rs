@@ -4,8 +4,8 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use basalt_engine::seam::Spawn;
+use basalt_sets::wrapping::WrappingKeys;
 use basalt_store::testing::{DRIVES, TestStore};
-use basalt_store::wrapping::WrappingKeys;
 
 use super::*;
 

@@ -9,17 +9,17 @@ use std::rc::Rc;
 
 use basalt_engine::record::{Etag, Kind, Record};
 use basalt_engine::units::{CATALOG_PREFIX, Incarnation, Key, Keyspace};
+use basalt_sets::api::{Bucket, Condition, List, ListFrom, Listed};
+use basalt_sets::error::{Error, Result};
+use basalt_sets::format::metadata::{check_length, decode_metadata, encode_metadata};
+use basalt_sets::register::write::Write;
+use basalt_sets::sets::Feature;
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, try_join_all};
 
-use crate::api::{Bucket, Condition, List, ListFrom, Listed};
-use crate::error::{Error, Result};
-use crate::format::metadata::{check_length, decode_metadata, encode_metadata};
 use crate::list::Lister;
 use crate::object::Objects;
 use crate::object::routed::RoutedKey;
-use crate::register::write::Write;
-use crate::sets::Feature;
 use crate::value::SystemValues;
 
 /// The longest value that fits into a record.

@@ -18,23 +18,23 @@ use basalt_engine::seam::{Clock, Moment, Random, Spawn, WallMs};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex};
 use basalt_net::write_watch::WriteWatch;
+use basalt_sets::api::Condition;
+use basalt_sets::error::{Error, Result};
+use basalt_sets::format::set_keys::EVENTS_INCARNATION;
+use basalt_sets::payload::PayloadState;
+use basalt_sets::register::cluster::{PayloadWriter, StagedValue};
+use basalt_sets::register::head::KeyRead;
+use basalt_sets::register::range::Range;
+use basalt_sets::register::skipped::SkippedItems;
+use basalt_sets::register::write::Write;
+use basalt_sets::register::{RegisterState, Registers};
+use basalt_sets::sets::ErasureSets;
+use basalt_sets::sets::query::STEP_DEADLINE;
+use basalt_sets::staging::StagerState;
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
-use crate::api::Condition;
-use crate::error::{Error, Result};
-use crate::format::set_keys::EVENTS_INCARNATION;
 use crate::layer::Layer;
-use crate::payload::PayloadState;
-use crate::register::cluster::{PayloadWriter, StagedValue};
-use crate::register::head::KeyRead;
-use crate::register::range::Range;
-use crate::register::skipped::SkippedItems;
-use crate::register::write::Write;
-use crate::register::{RegisterState, Registers};
-use crate::sets::ErasureSets;
-use crate::sets::query::STEP_DEADLINE;
-use crate::staging::StagerState;
 
 /// A drive with less free space counts as full.
 const FREE_BYTES_MIN: u64 = 4 << 20;

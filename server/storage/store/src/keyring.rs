@@ -22,15 +22,15 @@ use std::time::Duration;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::units::SetIndex;
+use basalt_sets::encryption::RequestedEncryption;
+use basalt_sets::encryption::envelope::{Encryption, Envelope, ObjectKey};
+use basalt_sets::error::{EncryptionError, Result};
+use basalt_sets::key_service::{KeyService, KeyServiceCounters, KeyServiceError, KeyServices};
+use basalt_sets::sets::{ErasureSets, Feature};
+use basalt_sets::wrapping::{KEY_BYTES, WrappingKeys};
 
-use crate::encryption::RequestedEncryption;
-use crate::encryption::envelope::{Encryption, Envelope, ObjectKey};
-use crate::error::{EncryptionError, Result};
-use crate::key_service::{KeyService, KeyServiceCounters, KeyServiceError, KeyServices};
 use crate::layer::Layer;
-use crate::sets::{ErasureSets, Feature};
 use crate::value::{SystemValues, ValuesState};
-use crate::wrapping::{KEY_BYTES, WrappingKeys};
 use cache::{KekCache, Purpose};
 use wrapped::{KekName, WrappedKek};
 
@@ -227,7 +227,11 @@ impl Keyring {
         Ok(Some(match kek {
             KekName::Named(_) => {
                 self.require_upgraded_peers()?;
-                ObjectKey::wrap_under_named_key(crate::wrapping::random(), &encryption, &wrapping)
+                ObjectKey::wrap_under_named_key(
+                    basalt_sets::wrapping::random(),
+                    &encryption,
+                    &wrapping,
+                )
             }
             _ => ObjectKey::new(&encryption, &wrapping),
         }))

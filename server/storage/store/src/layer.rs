@@ -3,10 +3,10 @@
 use std::ops::Deref;
 use std::rc::Rc;
 
-use crate::encryption::RequestedEncryption;
-use crate::error::Error;
-use crate::handle::{Handle, KeyScope, ReadMode};
-use crate::preview::Preview;
+use basalt_sets::encryption::RequestedEncryption;
+use basalt_sets::error::Error;
+use basalt_sets::handle::{Handle, KeyScope, ReadMode};
+use basalt_sets::preview::Preview;
 
 /// A [`Handle`] to which this crate can add methods. Those below are documented there.
 pub struct Layer<S>(Handle<S>);

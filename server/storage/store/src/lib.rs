@@ -16,7 +16,7 @@
 //! | [`Objects`], [`Uploads`] | PUT, GET, DELETE and metadata updates; multipart uploads |
 //! | [`catalog::CatalogRecords`] | the records of the buckets' table catalogs |
 //!
-//! This crate re-exports `basalt-sets`, whose types are part of its interface. Above it is
+//! This crate re-exports the types of `basalt-sets` that are part of its interface. Above it is
 //! `basalt-jobs`. Most items that are public only inside a layer's module exist for that crate.
 //!
 //! Large entry points return boxed futures, because the body of an `async fn` is compiled again in
@@ -41,7 +41,19 @@ mod tests;
 pub mod upload;
 mod value;
 
-pub use basalt_sets::*;
+pub use basalt_sets::{
+    Algorithm, Body, BodyDigests, Bucket, BytesSource, ChangeFeed, ChangeFeeds, Changed, Checksum,
+    ClassParity, CompletionClaims, Condition, Content, CustomerKey, DAY_MS, DefaultEncryption,
+    Deleted, DeletedState, Deletion, Deployment, Edit, Encryption, EncryptionError, Envelope,
+    ErasureSets, Error, Feature, HOLD_OFF, LastError, List, ListFrom, ListUploads, ListVersions,
+    Listed, ListedObject, ListedPart, ListedUpload, ListedVersion, Listing, Lock, Metadata,
+    NewUpload, ObjectBody, ObjectInfo, ObjectPart, OpenUpload, PartListing, PartName, PayloadIo,
+    Period, Put, ReplicaUpdate, RequestedEncryption, RestoreStatus, Restriction, Restrictions,
+    Result, Revision, RulesRevision, Source, Span, Stamps, StorageClass, SyncCounts, SyncState,
+    Tags, TierRequest, TierStats, TierTransport, UploadChecksum, UploadListing, UploadsFrom,
+    VersionListing, VersionName, Versioning, VersioningExclusions, VersionsFrom, WindowCounts,
+    Written, bucket_key, proposer_of_map,
+};
 pub use bucket::parts::PartUsage;
 pub use bucket::setting_table::BucketSetting;
 pub use bucket::watch::BucketWatch;

@@ -13,17 +13,17 @@ use std::rc::Rc;
 
 use basalt_engine::request::ListAfter;
 use basalt_engine::units::{Incarnation, Key, Keyspace, SetIndex};
+use basalt_sets::api::{List, ListFrom, Listed, Listing};
+use basalt_sets::error::Result;
+use basalt_sets::register::range::{ConfirmedEntry, LOOKUPS_IN_FLIGHT, Range};
+use basalt_sets::register::{RegisterState, Registers};
+use basalt_sets::sets::ErasureSets;
 use futures_util::future::LocalBoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use self::merge::{Merge, Source};
-use crate::api::{List, ListFrom, Listed, Listing};
-use crate::error::Result;
 use crate::layer::Layer;
 use crate::minio::{Minio, MinioState};
-use crate::register::range::{ConfirmedEntry, LOOKUPS_IN_FLIGHT, Range};
-use crate::register::{RegisterState, Registers};
-use crate::sets::ErasureSets;
 
 /// Lists the objects and versions of a bucket.
 pub type Lister = Layer<ListerState>;

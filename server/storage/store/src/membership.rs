@@ -19,17 +19,17 @@ use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{
     Ballot, DriveId, DriveIndex, Epoch, Incarnation, Key, Keyspace, SetIndex,
 };
+use basalt_sets::api::StorageClass;
+use basalt_sets::error::{Error, Result};
+use basalt_sets::format::set_keys::MAPS;
+use basalt_sets::register::write::Write;
+use basalt_sets::register::{RegisterState, Registers};
+use basalt_sets::sets::ErasureSets;
+use basalt_sets::sets::query::STEP_DEADLINE;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures_util::future::LocalBoxFuture;
 
-use crate::api::StorageClass;
-use crate::error::{Error, Result};
-use crate::format::set_keys::MAPS;
 use crate::layer::Layer;
-use crate::register::write::Write;
-use crate::register::{RegisterState, Registers};
-use crate::sets::ErasureSets;
-use crate::sets::query::STEP_DEADLINE;
 
 /// How many drives of a set are online, and how many are required.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

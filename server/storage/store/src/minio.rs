@@ -17,19 +17,20 @@ use std::time::Duration;
 use basalt_engine::seam::{Clock, Moment, Spawn};
 use basalt_engine::units::{Incarnation, Key, Keyspace, OBJECT_KEY_BYTES_MAX};
 use basalt_minio::{Deployment, DriveError, DriveId, KeyFiles};
+use basalt_sets::error::{Error, Result};
+use basalt_sets::format::replication_status::VersionReplication;
+use basalt_sets::register::head::KeyRead;
+use basalt_sets::register::{RegisterState, Registers};
+use basalt_sets::sets::ErasureSets;
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sha2::{Digest, Sha256};
 
-use crate::error::{Error, Result};
-use crate::format::replication_status::VersionReplication;
 use crate::layer::Layer;
-use crate::register::head::KeyRead;
-use crate::register::{RegisterState, Registers};
-use crate::sets::ErasureSets;
 use crate::value::{SystemValues, ValuesState};
+
 pub use phase::{Phase, Takeover};
 pub use records::check_version;
 
@@ -208,7 +209,8 @@ impl Minio {
         for _ in 0..RACES_MAX {
             let partition = registers.partition(bucket, key);
             let home = registers.assignment().await?.set(partition);
-            let routed = registers.with_scope(crate::handle::KeyScope::Request { partition, home });
+            let routed =
+                registers.with_scope(basalt_sets::handle::KeyScope::Request { partition, home });
             let first = registers.place_on(home, bucket, key).first_drive;
             match routed.read_head(home, &stored, first, false).await {
                 Err(Error::Moved) => {}

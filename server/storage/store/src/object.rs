@@ -4,19 +4,19 @@
 use std::rc::Rc;
 
 use basalt_engine::handle::RuntimeHandle;
+use basalt_sets::payload::{PayloadIo, PayloadState};
+use basalt_sets::register::{RegisterState, Registers};
+use basalt_sets::sets::ErasureSets;
+use basalt_sets::staging::{Stager, StagerState};
+use shard_guess::ShardGuesses;
 
 use crate::bucket::{Buckets, BucketsState};
 use crate::keyring::{Keyring, KeyringState};
 use crate::layer::Layer;
 use crate::list::{Lister, ListerState};
 use crate::minio::Minio;
-use crate::payload::{PayloadIo, PayloadState};
-use crate::register::{RegisterState, Registers};
 use crate::repair::{Repair, RepairState};
 use crate::replication_queue::{QueueState, ReplicationQueue};
-use crate::sets::ErasureSets;
-use crate::staging::{Stager, StagerState};
-use shard_guess::ShardGuesses;
 
 mod commit;
 pub(crate) mod copy_in_place;

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Clock, Moment};
+use basalt_sets::payload::{PayloadIo, PayloadState};
+use basalt_sets::register::{RegisterState, Registers};
+use basalt_sets::sets::ErasureSets;
 
 use crate::bucket::{Buckets, BucketsState};
 use crate::layer::Layer;
 use crate::membership::{MembershipState, SetMembership};
-use crate::payload::{PayloadIo, PayloadState};
-use crate::register::{RegisterState, Registers};
-use crate::sets::ErasureSets;
 use lost::LossCandidates;
 
 mod closed_bucket;

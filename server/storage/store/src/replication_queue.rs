@@ -15,23 +15,23 @@ use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::{Etag, ExternalVersionId, Fields, Kind, Record};
 use basalt_engine::seam::{Clock, Moment, Random, Spawn};
 use basalt_engine::units::{Key, SetIndex};
+use basalt_sets::api::bucket_config::RulesRevision;
+use basalt_sets::api::{Bucket, Tags, Versioning};
+use basalt_sets::error::{Error, Result};
+use basalt_sets::format::metadata::decode_metadata;
+use basalt_sets::format::replication_status::VersionReplication;
+use basalt_sets::lru::Lru;
+use basalt_sets::register::head::KeyRead;
+use basalt_sets::register::records::own_id;
+use basalt_sets::register::{RegisterState, Registers};
+use basalt_sets::rules::merge::{Attribute, Stamps};
+use basalt_sets::rules::replication::{ReplicatedChange, Rules};
+use basalt_sets::sets::{ErasureSets, Feature};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
-use crate::api::bucket_config::RulesRevision;
-use crate::api::{Bucket, Tags, Versioning};
 use crate::bucket::{Buckets, BucketsState};
-use crate::error::{Error, Result};
-use crate::format::metadata::decode_metadata;
-use crate::format::replication_status::VersionReplication;
 use crate::layer::Layer;
-use crate::lru::Lru;
-use crate::register::head::KeyRead;
-use crate::register::records::own_id;
-use crate::register::{RegisterState, Registers};
-use crate::rules::merge::{Attribute, Stamps};
-use crate::rules::replication::{ReplicatedChange, Rules};
-use crate::sets::{ErasureSets, Feature};
 
 pub use tasks::PendingRemoval;
 

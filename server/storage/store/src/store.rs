@@ -7,6 +7,12 @@ use std::rc::Rc;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_net::mailbox::Mailbox;
 use basalt_net::quorum::Quorums;
+use basalt_sets::payload::{PayloadIo, PayloadState};
+use basalt_sets::register::{RegisterState, Registers};
+use basalt_sets::sets::removed::or_placeholder;
+use basalt_sets::sets::{Deployment, ErasureSets};
+use basalt_sets::shared_memory::SharedMemory;
+use basalt_sets::staging::{Stager, StagerState};
 
 use crate::bucket::{Buckets, BucketsState};
 use crate::catalog::CatalogRecords;
@@ -17,14 +23,8 @@ use crate::list::{Lister, ListerState};
 use crate::membership::{MembershipState, SetMembership};
 use crate::minio::{Minio, MinioState};
 use crate::object::{Objects, ObjectsState};
-use crate::payload::{PayloadIo, PayloadState};
-use crate::register::{RegisterState, Registers};
 use crate::repair::{Repair, RepairState};
 use crate::replication_queue::{QueueState, ReplicationQueue};
-use crate::sets::removed::or_placeholder;
-use crate::sets::{Deployment, ErasureSets};
-use crate::shared_memory::SharedMemory;
-use crate::staging::{Stager, StagerState};
 use crate::upload::{Uploads, UploadsState};
 use crate::value::{SystemValues, ValuesState};
 

@@ -22,10 +22,10 @@ use basalt_engine::units::{
 use basalt_net::mailbox::{Mailbox, Replies};
 use basalt_net::node::NodeIndex;
 use basalt_net::write_watch::WriteWatches;
+use basalt_sets::format::set_keys::RESTRICTIONS;
+use basalt_sets::sets::{ClassParity, Deployment};
 
-use crate::format::set_keys::RESTRICTIONS;
 use crate::repair::lost::LOST_AFTER;
-use crate::sets::{ClassParity, Deployment};
 use crate::store::Store;
 use crate::upload::multipart::PART_BYTES_MIN;
 
@@ -314,7 +314,7 @@ impl TestStore {
     #[cfg(test)]
     pub(crate) fn core_without_maps(&self) -> Store {
         let mut deployment = self.deployment.clone();
-        deployment.maps.iter_mut().for_each(|map| map.epoch = crate::sets::maps::PLACEHOLDER);
+        deployment.maps.iter_mut().for_each(|map| map.epoch = basalt_sets::sets::maps::PLACEHOLDER);
         Store::new(self.mailbox.clone(), self.runtime.clone(), deployment)
     }
 

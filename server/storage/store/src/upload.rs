@@ -1,5 +1,5 @@
 //! Multipart uploads, and PUTs of unknown length, which are stored as uploads. This file locates an
-//! upload and reads and writes its register; [`crate::format::upload`] has the encoding.
+//! upload and reads and writes its register; [`basalt_sets::format::upload`] has the encoding.
 
 mod assembly;
 mod attributes;
@@ -20,28 +20,28 @@ use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::{Fields, PayloadForm, Record, RecordExtension};
 use basalt_engine::request::Certificate;
 use basalt_engine::units::{Incarnation, Key, Keyspace, OperationId, Slot};
+use basalt_sets::api::bucket_config::{DefaultEncryption, Lock, Quota, RulesRevision};
+use basalt_sets::api::{Bucket, Condition, Versioning};
+use basalt_sets::encryption::envelope::Envelope;
+use basalt_sets::error::{Error, Result};
+use basalt_sets::format::upload::{State, Upload};
+use basalt_sets::payload::{PayloadIo, PayloadState};
+use basalt_sets::placement::KeyLocation;
+use basalt_sets::register::head::KeyRead;
+use basalt_sets::register::write::Write;
+use basalt_sets::register::{RegisterState, Registers};
+use basalt_sets::rules::replication::Rules;
+use basalt_sets::sets::ErasureSets;
+use basalt_sets::staging::{Stager, StagerState};
 use bytes::Bytes;
 
-use crate::api::bucket_config::{DefaultEncryption, Lock, Quota, RulesRevision};
-use crate::api::{Bucket, Condition, Versioning};
 use crate::bucket::{Buckets, BucketsState};
-use crate::encryption::envelope::Envelope;
-use crate::error::{Error, Result};
-use crate::format::upload::{State, Upload};
 use crate::keyring::{Keyring, KeyringState};
 use crate::layer::Layer;
 use crate::minio::Minio;
 use crate::object::routed::{RoutedKey, WritableKey, retry_moved};
 use crate::object::{Objects, ObjectsState};
-use crate::payload::{PayloadIo, PayloadState};
-use crate::placement::KeyLocation;
-use crate::register::head::KeyRead;
-use crate::register::write::Write;
-use crate::register::{RegisterState, Registers};
 use crate::replication_queue::{QueueState, ReplicationQueue};
-use crate::rules::replication::Rules;
-use crate::sets::ErasureSets;
-use crate::staging::{Stager, StagerState};
 
 /// The random bits of an upload id; the higher bits are milliseconds since 1970.
 const ID_CHANCE_BITS: u32 = 80;
@@ -126,7 +126,7 @@ pub fn new_id(wall_ms: u64, chance: u128) -> u128 {
 /// The time in the id of an upload that codes a version again on its own set. That of a move is 0.
 pub const RECODING_MS: u64 = 1;
 
-/// Whether the upload is the store's own: its id says that it began in 1970 ([`crate::rebalance::rewrite`]).
+/// Whether the upload is the store's own: its id says that it began in 1970 (`basalt_jobs::rebalance::rewrite`).
 pub fn is_of_store(id: u128) -> bool {
     begun_ms(id) <= RECODING_MS
 }
@@ -345,7 +345,7 @@ pub(crate) fn lost_race(error: Error) -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::format::upload::{names_in, uploads_of};
+    use basalt_sets::format::upload::{names_in, uploads_of};
 
     #[test]
     fn ids_are_ordered_by_time_and_read_back() {

@@ -8,19 +8,19 @@ use std::rc::Rc;
 
 use basalt_engine::units::{Incarnation, KEY_BYTES_MAX, KEY_PREFIX_BYTES, Key, Keyspace};
 use basalt_net::cross_set::Expected;
+use basalt_sets::error::{Error, Result};
+use basalt_sets::format::set_keys::belongs_to_set;
+use basalt_sets::placement::LEGACY_RECORD_SET;
+use basalt_sets::register::bucket_record::NAME_PREFIX;
+use basalt_sets::register::cluster::{ClusterRecords, Consistency, RecordScan};
+use basalt_sets::register::skipped::SkippedItems;
+use basalt_sets::register::{RegisterState, Registers};
+use basalt_sets::sets::{ErasureSets, Feature};
+use basalt_sets::staging::{Stager, StagerState};
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, join_all};
 
-use crate::error::{Error, Result};
-use crate::format::set_keys::belongs_to_set;
 use crate::layer::Layer;
-use crate::placement::LEGACY_RECORD_SET;
-use crate::register::bucket_record::NAME_PREFIX;
-use crate::register::cluster::{ClusterRecords, Consistency, RecordScan};
-use crate::register::skipped::SkippedItems;
-use crate::register::{RegisterState, Registers};
-use crate::sets::{ErasureSets, Feature};
-use crate::staging::{Stager, StagerState};
 
 /// How many values a scan loads at once, if they are payloads.
 const LOADS_IN_FLIGHT: usize = 32;
@@ -191,8 +191,8 @@ fn value_key(name: &str) -> Key {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::register::cluster::IN_RECORD_BYTES_MAX;
     use crate::testing::TestStore;
+    use basalt_sets::register::cluster::IN_RECORD_BYTES_MAX;
 
     #[test]
     fn an_update_conflicts_if_the_value_has_changed_since_it_was_read() {

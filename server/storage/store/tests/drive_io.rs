@@ -13,7 +13,7 @@ use basalt_engine::sim::{IoCounts, Latency, SimDisk, SimRuntime, SimStorage, Sim
 use basalt_engine::units::{BlockCount, DeploymentId, DriveId, DriveIndex, Epoch, SetIndex};
 use basalt_net::mailbox::{Mailbox, Replies};
 use basalt_net::node::NodeIndex;
-use basalt_store::api::{Body, Condition, PartName, Put, StorageClass};
+use basalt_sets::api::{Body, Condition, PartName, Put, StorageClass};
 use basalt_store::{
     BytesSource, ClassParity, Deployment, LOST_AFTER, ObjectBody, PART_BYTES_MIN, Span, Store,
 };

@@ -1,7 +1,7 @@
 //! Tests exports and listings with damaged records, and with little memory.
 
 use basalt_admin::calls::archive;
-use basalt_store::shared_memory::SharedMemory;
+use basalt_sets::shared_memory::SharedMemory;
 use basalt_store::testing::TestStore;
 
 use super::*;

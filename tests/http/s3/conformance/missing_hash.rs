@@ -6,7 +6,7 @@ use basalt_fixture::requests::begin;
 use basalt_fixture::world::{World, etag, payloads, refused};
 use basalt_s3::limits::spool::{PIECE_BYTES, Spool};
 use basalt_s3::testing::{ACCESS, ALICE, Pipe, TestRequest, bytes};
-use basalt_store::shared_memory::SharedMemory;
+use basalt_sets::shared_memory::SharedMemory;
 
 const TOTAL: u64 = 4 * PIECE_BYTES as u64;
 /// One client's share of [`TOTAL`].

@@ -516,7 +516,7 @@ fn a_directory_whose_password_is_locked_is_not_used_until_it_is_set_again() {
     let world = begin().0.at_newest_level();
     with_directory(&world);
     attach(&world, ("user", "ann"), "readonly").is_done();
-    let wrapping = basalt_store::wrapping::WrappingKeys::new([8; 32], Vec::new());
+    let wrapping = basalt_sets::wrapping::WrappingKeys::new([8; 32], Vec::new());
     let locked = world.beside_with(|settings| settings.wrapping = wrapping);
     let identities = locked.server().identities().clone();
     let is_left_out = async move { identities.providers().await.unwrap().checked_ldap().is_err() };

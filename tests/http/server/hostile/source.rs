@@ -9,7 +9,7 @@ const STANDARD_HEADERS: &str = "accept accept-encoding access-control-request-he
     access-control-request-method content-encoding content-length content-type cookie date expect \
     forwarded host origin range referer transfer-encoding user-agent x-amz-meta-a x-forwarded-for";
 
-/// The code of the modules at these paths below `server/`, without tests.
+/// The code of the modules at these paths below `server/api/`, without tests.
 fn code(modules: &[&str]) -> String {
     fn read(path: &Path, code: &mut String) {
         let name = path.file_name().expect("a name").to_string_lossy();
@@ -26,7 +26,7 @@ fn code(modules: &[&str]) -> String {
     }
     let mut code = String::new();
     for module in modules {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../server").join(module);
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../server/api").join(module);
         let before = code.len();
         read(&path, &mut code);
         read(&path.with_extension("rs"), &mut code);

@@ -1,6 +1,6 @@
 //! Tests sites whose root password is lost or mistyped.
 
-use basalt_store::wrapping::WrappingKeys;
+use basalt_sets::wrapping::WrappingKeys;
 
 use super::*;
 

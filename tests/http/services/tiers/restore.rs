@@ -12,9 +12,9 @@ use basalt_fixture::requests::{COMPRESS_ALL, begin, complete, compressible, keye
 use basalt_fixture::world::{Response, World, etag, payloads, refused, world};
 use basalt_jobs::{Jobs, Restorer};
 use basalt_s3::testing::bytes;
+use basalt_sets::warnings::Warning::KeptData;
 use basalt_store::LOST_AFTER;
 use basalt_store::testing::{DRIVES, TestStore, free_orphans, settle_all};
-use basalt_store::warnings::Warning::KeptData;
 
 use super::workers::{open_move, put, run, run_on_day, start_all, world_over};
 use super::{AS_IT_IS, Other, RULE, add, pass};

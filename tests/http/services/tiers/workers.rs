@@ -15,7 +15,7 @@ use basalt_fixture::world::{World, world};
 use basalt_jobs::Jobs;
 use basalt_s3::testing::{NOW_MS, bytes};
 use basalt_services::lifecycle;
-use basalt_store::placement::assignment::Move;
+use basalt_sets::placement::assignment::Move;
 use basalt_store::testing::{DRIVES, TestStore, WALL_START_MS};
 use basalt_store::{DAY_MS, Store};
 

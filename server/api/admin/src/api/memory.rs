@@ -8,7 +8,7 @@ use basalt_encoding::admin::error::{AdminError, Reason};
 use basalt_engine::seam::Clock;
 use basalt_s3::error::S3Error;
 use basalt_s3::protocol::target::Query;
-use basalt_store::shared_memory::Charge;
+use basalt_sets::shared_memory::Charge;
 use futures_util::lock::{Mutex, OwnedMutexGuard};
 
 use super::AdminApi;

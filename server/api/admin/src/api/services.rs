@@ -7,7 +7,7 @@ use basalt_config::catalog;
 use basalt_engine::seam::Clock;
 use basalt_notify::{events, webhook};
 use basalt_s3::error::S3Error;
-use basalt_store::warnings::Warning;
+use basalt_sets::warnings::Warning;
 use futures_util::future::{join_all, join4};
 use serde_json::{Value, json};
 

@@ -11,7 +11,7 @@ use basalt_net::wire::message::StreamBatch;
 use basalt_notify::subscription::unsent_lines;
 use basalt_s3::error::S3Error;
 use basalt_s3::protocol::response::{self, S3Response, S3ResponseBody};
-use basalt_store::shared_memory::Purpose;
+use basalt_sets::shared_memory::Purpose;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use http::Response;

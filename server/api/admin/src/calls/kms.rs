@@ -9,10 +9,10 @@ use basalt_encoding::admin::error::{AdminError, Reason};
 use basalt_iam::admin_caller::AdminCaller;
 use basalt_iam::identity::{self, Identities};
 use basalt_iam::policy::Action;
-use basalt_store::Keyring;
-use basalt_store::key_service::{
+use basalt_sets::key_service::{
     KeyService, KeyServiceCounters, KeyServiceError, KeyServiceErrorKind, LATENCY_BOUNDS_MS,
 };
+use basalt_store::Keyring;
 use serde_json::{Value, json};
 
 use super::iam::Error;

@@ -4,7 +4,7 @@
 use std::cell::RefCell;
 
 use basalt_encoding::admin::error::{AdminError, Reason};
-use basalt_store::shared_memory::{Charge, Purpose, SharedMemory};
+use basalt_sets::shared_memory::{Charge, Purpose, SharedMemory};
 use serde::Serialize;
 
 /// The text, and its encrypted or compressed copy.

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use basalt_store::key_service::KeyServiceCounters;
+use basalt_sets::key_service::KeyServiceCounters;
 
 use super::Text;
 

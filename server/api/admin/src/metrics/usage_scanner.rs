@@ -20,7 +20,7 @@ use basalt_cluster::runner::{
 };
 use basalt_engine::seam::{Clock, Moment, Spawn, WallMs};
 use basalt_engine::units::{Incarnation, Keyspace};
-use basalt_store::version::VersionName;
+use basalt_sets::version::VersionName;
 use basalt_store::{
     ChangeFeeds, DAY_MS, Error, ListVersions, ListedVersion, PartUsage, Result, Store,
 };

@@ -3,7 +3,7 @@
 use std::fmt::Display;
 
 use basalt_engine::node_clock::Times;
-use basalt_store::warnings::{Warning, Warnings};
+use basalt_sets::warnings::{Warning, Warnings};
 
 use super::Text;
 

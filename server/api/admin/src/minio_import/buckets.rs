@@ -9,7 +9,7 @@ use basalt_s3::bucket::imported::ImportedBucket;
 use basalt_s3::error::S3Error;
 use basalt_s3::protocol::request::check_bucket_name;
 use basalt_services::replication::TARGETS_MAX;
-use basalt_store::rules::replication::TargetId;
+use basalt_sets::rules::replication::TargetId;
 
 use super::Setup;
 use super::findings::Findings;

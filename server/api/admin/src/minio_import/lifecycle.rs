@@ -2,7 +2,7 @@
 //! imported buckets follows MinIO in all other cases.
 
 use basalt_s3::bucket::imported::ImportedBucket;
-use basalt_store::rules::lifecycle::{Expiration, Rule};
+use basalt_sets::rules::lifecycle::{Expiration, Rule};
 
 use super::findings::Findings;
 

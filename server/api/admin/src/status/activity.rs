@@ -10,7 +10,7 @@ use basalt_cluster::peers::nodes::Nodes;
 use basalt_encoding::date::precise;
 use basalt_engine::seam::Clock;
 use basalt_notify::webhook::{self, WebhookStatus};
-use basalt_store::compression::CompressionCounts;
+use basalt_sets::compression::CompressionCounts;
 use basalt_store::{LastError, TierStats};
 use futures_util::future::{join, join_all};
 use serde_json::{Value, json};

@@ -13,7 +13,7 @@ use basalt_engine::subset::DriveSet;
 use basalt_engine::units::OBJECT_KEY_BYTES_MAX;
 use basalt_jobs::Jobs;
 use basalt_jobs::redundancy::{Finding, Redundancy};
-use basalt_store::version::VersionName;
+use basalt_sets::version::VersionName;
 use basalt_store::{Error, ListVersions, ListedVersion, Result, Store, VersionsFrom};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;

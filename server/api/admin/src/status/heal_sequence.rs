@@ -13,7 +13,7 @@ use basalt_encoding::date::iso;
 use basalt_engine::seam::{Clock, Random};
 use basalt_jobs::Jobs;
 use basalt_jobs::examine::{Drives, ExamineOptions, ExamineReport, Health};
-use basalt_store::version::VersionName;
+use basalt_sets::version::VersionName;
 use basalt_store::{Error, ListVersions, ListedVersion, Result, Store, VersionsFrom};
 use bytes::Bytes;
 use futures_util::future::join_all;

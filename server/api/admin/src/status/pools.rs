@@ -10,7 +10,7 @@ use basalt_encoding::date::iso;
 use basalt_engine::request::DriveStatus;
 use basalt_engine::seam::WallMs;
 use basalt_engine::units::SetIndex;
-use basalt_store::placement::assignment::control::{Decommission, Phase};
+use basalt_sets::placement::assignment::control::{Decommission, Phase};
 use serde_json::{Value, json};
 
 use super::rebalance::RebalanceInputs;

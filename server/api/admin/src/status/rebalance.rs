@@ -14,7 +14,7 @@ use basalt_cluster::workers::rebalance::moved::RebalanceTotals;
 use basalt_engine::seam::Clock;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::SetIndex;
-use basalt_store::placement::assignment::Assignment;
+use basalt_sets::placement::assignment::Assignment;
 use basalt_store::{Result, Store};
 use futures_util::future::try_join_all;
 use serde_json::{Value, json};

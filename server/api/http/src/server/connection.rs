@@ -27,7 +27,7 @@ use basalt_s3::limits::timeouts::{
     ConnectionTimeouts, ConnectionWatchdog, Download, TimeoutAction,
 };
 use basalt_s3::stats::RequestCounters;
-use basalt_store::payload::pace::Pace;
+use basalt_sets::payload::pace::Pace;
 use basalt_transport::outbound::FIELDS_MAX;
 use futures_util::FutureExt;
 use futures_util::stream::{FuturesUnordered, StreamExt};

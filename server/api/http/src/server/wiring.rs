@@ -37,9 +37,9 @@ use basalt_services::remote::RemoteClient;
 use basalt_services::replication::scheduler::Replicator;
 use basalt_services::sites::SiteReplicator;
 use basalt_services::tiers::Tiers;
+use basalt_sets::wrapping::WrappingKeys;
 use basalt_settings::BaseConfig;
 use basalt_store::Store;
-use basalt_store::wrapping::WrappingKeys;
 use basalt_transport::outbound::{Dialer, Service, Transport};
 use futures_util::future::LocalBoxFuture;
 

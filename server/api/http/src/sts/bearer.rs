@@ -10,8 +10,8 @@ use basalt_iam::providers;
 use basalt_iam::providers::openid::PresentedToken;
 use basalt_s3::auth::{Arrival, ProviderSignIn};
 use basalt_s3::error::{Code, S3Error};
-use basalt_store::lru::Lru;
-use basalt_store::shared_memory::{Purpose, SharedMemory};
+use basalt_sets::lru::Lru;
+use basalt_sets::shared_memory::{Purpose, SharedMemory};
 use futures_util::future::LocalBoxFuture;
 use sha2::{Digest, Sha256};
 

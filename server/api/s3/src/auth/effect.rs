@@ -10,7 +10,7 @@ use std::time::Duration;
 use basalt_engine::record::ObjectLockState;
 use basalt_engine::seam::Clock;
 use basalt_iam::policy::{Action, ConditionValues, Name};
-use basalt_store::encryption::KEY_ARN;
+use basalt_sets::encryption::KEY_ARN;
 use basalt_store::{
     Deletion, Encryption, Envelope, Error, StorageClass, Tags, VersionName, Versioning,
 };

@@ -4,8 +4,8 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use basalt_iam::policy::{Policy, PolicyOwner};
-use basalt_store::lru::Lru;
-use basalt_store::shared_memory::{Purpose, SharedMemory};
+use basalt_sets::lru::Lru;
+use basalt_sets::shared_memory::{Purpose, SharedMemory};
 use bytes::Bytes;
 
 use super::denied;

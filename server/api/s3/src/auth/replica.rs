@@ -4,8 +4,8 @@
 //! an attribute by leaving out its header, so the headers do not tell what it needs.
 
 use basalt_iam::policy::{Action, Verdict};
+use basalt_sets::rules::merge::{Attributes, shortens};
 use basalt_store::Tags;
-use basalt_store::rules::merge::{Attributes, shortens};
 
 use super::decision::Requester;
 use super::permissions::{DELETE_TAGS, PUT_TAGS, RequiredPermission};

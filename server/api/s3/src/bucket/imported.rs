@@ -3,9 +3,9 @@
 
 use basalt_engine::seam::Random;
 use basalt_iam::policy::without_empty_lists;
-use basalt_store::encryption::key_name_in;
-use basalt_store::rules::lifecycle::{self, Presentation};
-use basalt_store::rules::replication;
+use basalt_sets::encryption::key_name_in;
+use basalt_sets::rules::lifecycle::{self, Presentation};
+use basalt_sets::rules::replication;
 use basalt_store::{
     DefaultEncryption, EncryptionError, Error, Lock, Store, Versioning, VersioningExclusions,
 };

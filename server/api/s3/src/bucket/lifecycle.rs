@@ -4,7 +4,7 @@ pub mod document;
 
 use basalt_engine::seam::Random;
 use basalt_iam::identity::Tier;
-use basalt_store::rules::lifecycle::{Presentation, Rules};
+use basalt_sets::rules::lifecycle::{Presentation, Rules};
 use http::{HeaderName, StatusCode};
 
 use super::BucketApi;

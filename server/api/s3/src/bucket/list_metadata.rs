@@ -7,7 +7,7 @@ use basalt_encoding::date;
 use basalt_encoding::percent::encode_into;
 use basalt_encoding::xml::Writer;
 use basalt_engine::seam::Clock;
-use basalt_store::encryption::KEY_ARN;
+use basalt_sets::encryption::KEY_ARN;
 use basalt_store::{Encryption, ListedObject, Metadata, StorageClass, Tags};
 
 use super::BucketApi;

@@ -1,6 +1,6 @@
 //! Removes the bucket settings that sites do not share.
 
-use basalt_store::rules::replication::Rules;
+use basalt_sets::rules::replication::Rules;
 use basalt_store::{BucketSetting, Versioning, VersioningExclusions};
 use futures_util::future::LocalBoxFuture;
 

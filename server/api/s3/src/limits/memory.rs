@@ -16,7 +16,7 @@ use std::time::Duration;
 use ahash::RandomState;
 use basalt_encoding::client_address::ClientAddress;
 use basalt_engine::seam::Clock;
-use basalt_store::shared_memory::{Charge, SharedMemory};
+use basalt_sets::shared_memory::{Charge, SharedMemory};
 use futures_channel::oneshot;
 
 use crate::error::{Code, S3Error};

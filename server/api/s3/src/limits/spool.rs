@@ -21,7 +21,7 @@ use basalt_encoding::client_address::ClientAddress;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::runtime::file_system::{Kind, Space};
 use basalt_engine::seam::{Spawn, SpawnBlocking};
-use basalt_store::shared_memory::{Charge, SharedMemory};
+use basalt_sets::shared_memory::{Charge, SharedMemory};
 use bytes::Bytes;
 use futures_util::stream::{self, LocalBoxStream, StreamExt};
 

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Clock, Moment};
-use basalt_store::error::SourceError;
+use basalt_sets::error::SourceError;
 
 use super::memory::MemoryAccount;
 use crate::error::S3Error;

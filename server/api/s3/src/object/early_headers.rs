@@ -1,7 +1,7 @@
 //! Builds the response headers of a copy or a completion that is still running.
 
 use basalt_engine::seam::Clock;
-use basalt_store::preview::Preview;
+use basalt_sets::preview::Preview;
 
 use super::ObjectApi;
 use super::expiration::EXPIRATION;

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use basalt_encoding::date;
 use basalt_encoding::percent::encoded;
-use basalt_store::rules::lifecycle::Rules;
+use basalt_sets::rules::lifecycle::Rules;
 use basalt_store::{ObjectInfo, Tags, Written};
 use http::HeaderName;
 

@@ -16,8 +16,8 @@ use basalt_engine::seam::Clock;
 use basalt_iam::policy::Action;
 use basalt_jobs::Jobs;
 use basalt_notify::events::{Kind, Version};
-use basalt_store::rules::NS_PER_MS;
-use basalt_store::rules::merge::Attributes;
+use basalt_sets::rules::NS_PER_MS;
+use basalt_sets::rules::merge::Attributes;
 use basalt_store::{
     Authority, Condition, Deleted, DeletedState, Deletion, Error, ObjectInfo, Put, ReplicaOrigin,
     ReplicaUpdate, Stamps, VersionName,

@@ -6,8 +6,8 @@
 use std::borrow::Cow;
 
 use basalt_encoding::date;
+use basalt_sets::format::metadata::PAIRS_BYTES_MAX;
 use basalt_settings::Compat;
-use basalt_store::format::metadata::PAIRS_BYTES_MAX;
 use basalt_store::{Condition, HOLD_OFF, Metadata, ObjectInfo, Span, StorageClass};
 use http::{HeaderMap, HeaderName, HeaderValue};
 

@@ -7,7 +7,7 @@
 use std::future::poll_fn;
 use std::pin::Pin;
 
-use basalt_store::error::SourceError;
+use basalt_sets::error::SourceError;
 use basalt_store::{Algorithm, BodyDigests, Checksum, Hasher, Source};
 use bytes::{Bytes, BytesMut};
 use http::HeaderMap;

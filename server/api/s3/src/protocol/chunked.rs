@@ -9,7 +9,7 @@
 
 use aws_lc_rs::digest::{Context, SHA256};
 use basalt_encoding::percent::hex_digit;
-use basalt_store::error::SourceError;
+use basalt_sets::error::SourceError;
 use bytes::Bytes;
 
 use super::signature::sigv4::{ChunkChain, parse_sha256};

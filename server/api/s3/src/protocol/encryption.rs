@@ -2,7 +2,7 @@
 //! An SSE-C key never appears in a response.
 
 use basalt_encoding::xml::Writer;
-use basalt_store::encryption::{KEY_ARN, key_name_in};
+use basalt_sets::encryption::{KEY_ARN, key_name_in};
 use basalt_store::{DefaultEncryption, Encryption, Envelope, RequestedEncryption};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;

@@ -9,7 +9,7 @@ use std::convert::Infallible;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 
-use basalt_store::error::SourceError;
+use basalt_sets::error::SourceError;
 use bytes::{Bytes, BytesMut};
 use futures_channel::mpsc;
 use futures_util::FutureExt;

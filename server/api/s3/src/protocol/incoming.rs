@@ -7,7 +7,7 @@ use std::task::{Context, Poll, ready};
 use basalt_encoding::client_address::ClientAddress;
 use basalt_encoding::hex::hex_into;
 use basalt_engine::handle::RuntimeHandle;
-use basalt_store::error::SourceError;
+use basalt_sets::error::SourceError;
 use bytes::{Bytes, BytesMut};
 use futures_util::stream::{self, LocalBoxStream, StreamExt};
 use http_body::{Body, Frame};

@@ -1,7 +1,7 @@
 //! The headers that mark a request as replication, in MinIO's format.
 
+use basalt_sets::rules::replication::TargetId;
 use basalt_store::Stamps;
-use basalt_store::rules::replication::TargetId;
 use http::HeaderMap;
 use serde::{Deserialize, Serialize};
 

@@ -9,7 +9,7 @@ use basalt_engine::abort_guard::AbortGuard;
 use basalt_engine::seam::{Clock, Moment, Spawn};
 use basalt_engine::units::SetIndex;
 use basalt_jobs::{Jobs, LifecyclePass};
-use basalt_store::rules::lifecycle::{Action, Cadence, Scan};
+use basalt_sets::rules::lifecycle::{Action, Cadence, Scan};
 use basalt_store::{
     Bucket, BucketWatch, ChangeFeed, Changed, Deleted, Deletion, Error, Feature, Result,
 };

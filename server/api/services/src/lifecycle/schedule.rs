@@ -7,8 +7,8 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use basalt_engine::seam::Moment;
+use basalt_sets::rules::lifecycle::Cadence;
 use basalt_store::DAY_MS;
-use basalt_store::rules::lifecycle::Cadence;
 
 #[derive(Clone, Copy)]
 pub(super) struct Now {

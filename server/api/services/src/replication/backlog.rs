@@ -5,7 +5,7 @@ use std::rc::Rc;
 use basalt_encoding::date;
 use basalt_jobs::{BacklogCursor, BacklogEntry, Jobs, PendingItem, PendingSubject};
 use basalt_s3::error::{Code, S3Error};
-use basalt_store::rules::replication::Rules;
+use basalt_sets::rules::replication::Rules;
 use basalt_store::{Bucket, Store};
 use bytes::Bytes;
 use futures_util::stream::{self, LocalBoxStream, StreamExt};

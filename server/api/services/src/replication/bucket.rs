@@ -10,7 +10,7 @@ use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::units::Incarnation;
 use basalt_jobs::Jobs;
 use basalt_s3::stats::Amount;
-use basalt_store::rules::replication::{TargetId, Targets};
+use basalt_sets::rules::replication::{TargetId, Targets};
 use basalt_store::{Bucket, Error, Result};
 
 use super::queue::{Queue, Task};

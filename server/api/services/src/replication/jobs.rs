@@ -11,7 +11,7 @@ use basalt_engine::units::SetIndex;
 use basalt_jobs::{Jobs, PendingItem, PendingSubject, PendingVersion};
 use basalt_notify::events::Kind;
 use basalt_s3::stats::ReplicationCounts;
-use basalt_store::rules::replication::{Rules, TargetId, Targets};
+use basalt_sets::rules::replication::{Rules, TargetId, Targets};
 use basalt_store::{PendingRemoval, Result, VersionName};
 use bytes::Bytes;
 use futures_util::StreamExt;

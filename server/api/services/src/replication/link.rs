@@ -15,7 +15,7 @@ use basalt_jobs::{Jobs, RESYNC_DELAY_MS};
 use basalt_s3::error::S3Error;
 use basalt_s3::stats::replication::Sample;
 use basalt_s3::stats::{Amount, ReplicationCounts};
-use basalt_store::rules::replication::{Rules, TargetId};
+use basalt_sets::rules::replication::{Rules, TargetId};
 use basalt_store::{Bucket, LastError, RulesRevision};
 use futures_util::lock::Mutex;
 

@@ -19,8 +19,8 @@ use basalt_s3::bucket::replication::config::ReplicationConfig;
 use basalt_s3::events::Notifier;
 use basalt_s3::stats::ReplicationCounts;
 use basalt_s3::stats::replication::TargetMetrics;
+use basalt_sets::rules::replication::TargetId;
 use basalt_store::Store;
-use basalt_store::rules::replication::TargetId;
 use basalt_store::{Feature, LastError};
 
 use super::bucket::BucketQueues;

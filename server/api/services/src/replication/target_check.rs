@@ -13,7 +13,7 @@ use basalt_s3::bucket::versioning;
 use basalt_s3::names::VERSION_ID;
 use basalt_s3::protocol::encryption;
 use basalt_s3::protocol::replication::{MARKER, MODIFIED, REPLICA, REQUEST, STATUS};
-use basalt_store::rules::replication::{Rule, uuid};
+use basalt_sets::rules::replication::{Rule, uuid};
 use basalt_store::{Bucket, Versioning, VersioningExclusions};
 use basalt_transport::outbound::{Response, Retries};
 use bytes::Bytes;

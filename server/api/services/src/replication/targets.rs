@@ -14,7 +14,7 @@ use basalt_s3::bucket::replication::responses::CACHE_TTL;
 use basalt_s3::error::S3Error;
 use basalt_s3::protocol::request::check_bucket_name;
 use basalt_s3::xml;
-use basalt_store::rules::replication::{ARN_PREFIX, TargetId, uuid};
+use basalt_sets::rules::replication::{ARN_PREFIX, TargetId, uuid};
 use basalt_store::{Bucket, Feature};
 use http::{HeaderValue, Method, StatusCode};
 use serde_json::{Value, json};

@@ -19,7 +19,7 @@ use basalt_s3::names::VERSION_ID;
 use basalt_s3::protocol::replication::{PROXY_REQUEST, REPLICA, REQUEST, STATUS};
 use basalt_s3::protocol::{checksum, encryption};
 use basalt_s3::stats::replication::LARGE_OBJECT_BYTES;
-use basalt_store::rules::replication::{Rules, TargetId};
+use basalt_sets::rules::replication::{Rules, TargetId};
 use basalt_store::{
     Body, Bucket, Checksum, Encryption, Envelope, Error, ObjectBody, ObjectInfo, Span, Store, Tags,
     VersionName,

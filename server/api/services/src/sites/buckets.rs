@@ -14,7 +14,7 @@ use basalt_s3::protocol::context::EventContext;
 use basalt_s3::protocol::encryption;
 use basalt_s3::protocol::lock::lock_document;
 use basalt_s3::protocol::request::check_bucket_name;
-use basalt_store::rules::replication::{ARN_PREFIX, Rule, Rules, SITE_RULE_PREFIX, TargetId, uuid};
+use basalt_sets::rules::replication::{ARN_PREFIX, Rule, Rules, SITE_RULE_PREFIX, TargetId, uuid};
 use basalt_store::{Bucket, BucketSetting, Error, Lock, Versioning, VersioningExclusions};
 use bytes::Bytes;
 

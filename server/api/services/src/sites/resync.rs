@@ -7,7 +7,7 @@ use basalt_engine::seam::{Clock, Random};
 use basalt_jobs::{Jobs, Resync, ResyncProgress, ResyncRequest, ResyncState};
 use basalt_s3::error::S3Error;
 use basalt_s3::protocol::target::Query;
-use basalt_store::rules::replication::{SITE_RULE_PREFIX, TargetId, uuid};
+use basalt_sets::rules::replication::{SITE_RULE_PREFIX, TargetId, uuid};
 use basalt_store::{Bucket, Error, Feature};
 use futures_util::future::LocalBoxFuture;
 use serde_json::{Value, json};

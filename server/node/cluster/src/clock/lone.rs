@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use basalt_engine::node_clock::{NodeClock, Times};
 use basalt_engine::seam::{Clock, WallMs};
-use basalt_store::warnings::Warning;
+use basalt_sets::warnings::Warning;
 use basalt_store::{DAY_MS, Result, Store};
 use serde::{Deserialize, Serialize};
 

@@ -14,8 +14,8 @@ use basalt_net::node::NodeIndex;
 use basalt_net::peer_clocks::Source;
 use basalt_net::reachability::Reachability;
 use basalt_net::wire::handshake::CLOCK_DIFFERENCE_MAX_MS;
+use basalt_sets::warnings::{Warning, Warnings};
 use basalt_store::Store;
-use basalt_store::warnings::{Warning, Warnings};
 
 use super::difference;
 

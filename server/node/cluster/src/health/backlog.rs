@@ -9,7 +9,7 @@ use std::time::Duration;
 use basalt_engine::seam::Moment;
 use basalt_engine::units::{Key, Keyspace, Slot};
 use basalt_jobs::redundancy::Unsettled;
-use basalt_store::format::overflow;
+use basalt_sets::format::overflow;
 
 /// Between two samples of the unsettled keys.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);

@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use basalt_net::node::NodeIndex;
+use basalt_sets::sets::full_drives::is_full;
+use basalt_sets::warnings::Warning;
 use basalt_store::Store;
-use basalt_store::sets::full_drives::is_full;
-use basalt_store::warnings::Warning;
 
 use super::SetState;
 use crate::layout::DeploymentInventory;

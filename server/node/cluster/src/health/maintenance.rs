@@ -15,9 +15,9 @@ use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, SetIndex};
 use basalt_jobs::Jobs;
 use basalt_jobs::redundancy::{UNSETTLED_MAX, Unsettled};
+use basalt_sets::set_name;
+use basalt_sets::sets::full_drives::is_full;
 use basalt_store::Store;
-use basalt_store::set_name;
-use basalt_store::sets::full_drives::is_full;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 
 use super::peer_check::{self, CallPeer};

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use basalt_engine::subset::DriveSet;
-use basalt_store::set_name;
+use basalt_sets::set_name;
 
 use super::state::{CopyVerdict, DriveState, SetState, State};
 use crate::layout::DeploymentInventory;

@@ -11,8 +11,8 @@ use basalt_config::topology::{DriveEndpoint, Topology};
 use basalt_net::node::NodeIndex;
 use basalt_net::view::View;
 use basalt_net::wire::handshake::{self, Versions};
+use basalt_sets::wrapping::slow_key;
 use basalt_store::ClassParity;
-use basalt_store::wrapping::slow_key;
 
 use crate::format::command_line::ShorterLine;
 

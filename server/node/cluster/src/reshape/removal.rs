@@ -11,7 +11,7 @@ use basalt_engine::runtime::deletion::Grounds;
 use basalt_engine::runtime::files::PREVIOUS_FOLDER;
 use basalt_engine::seam::{Clock, Spawn, SpawnBlocking};
 use basalt_jobs::{Reshape, ReshapePhase};
-use basalt_store::warnings::Warning;
+use basalt_sets::warnings::Warning;
 use futures_util::future::join_all;
 
 use super::Reshaper;

@@ -10,8 +10,9 @@ use basalt_engine::drive::Drive;
 use basalt_engine::seam::{Moment, Runtime};
 use basalt_engine::units::{DriveId, Key};
 use basalt_jobs::Jobs;
-use basalt_store::warnings::Warning;
-use basalt_store::{Store, set_name};
+use basalt_sets::set_name;
+use basalt_sets::warnings::Warning;
+use basalt_store::Store;
 use futures_util::future::{Either, select};
 
 use super::liveness::DRIVE_CHECK_INTERVAL;

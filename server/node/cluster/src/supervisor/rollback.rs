@@ -18,7 +18,7 @@ use basalt_engine::request::{Member, Reply, Request};
 use basalt_engine::seam::{Moment, Runtime};
 use basalt_engine::subset::DriveSet;
 use basalt_net::quorum::Quorums;
-use basalt_store::watermark::{Comparison, Divergence, Watermark};
+use basalt_sets::watermark::{Comparison, Divergence, Watermark};
 use basalt_store::{Error, Store};
 use futures_channel::oneshot;
 use futures_util::future::select;

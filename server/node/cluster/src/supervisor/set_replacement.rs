@@ -9,8 +9,8 @@ use std::rc::Rc;
 use basalt_engine::request::{Member, Reply, Request, SetMap};
 use basalt_engine::seam::Runtime;
 use basalt_engine::units::{DriveIndex, Epoch};
+use basalt_sets::format::epoch;
 use basalt_store::Store;
-use basalt_store::format::epoch;
 
 use super::rollback::Freshness;
 use super::{DriveLocation, DriveSupervisor};

@@ -14,9 +14,9 @@ use std::time::Duration;
 
 use basalt_engine::seam::Clock;
 use basalt_engine::units::{Key, SetIndex};
+use basalt_sets::shared_memory::Charge;
 use basalt_store::Store;
 use basalt_store::repair::settle::SettleOutcome;
-use basalt_store::shared_memory::Charge;
 
 use crate::connectivity::Connectivity;
 use crate::positions::SetPositions;

@@ -15,9 +15,10 @@ use basalt_engine::seam::{Clock, Moment, Runtime};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::SetIndex;
 use basalt_jobs::{Jobs, LogMoveProgress, MoveStart, Obstacle, PayloadMoveProgress};
-use basalt_store::placement::assignment::{Assignment, Move};
-use basalt_store::warnings::Warning;
-use basalt_store::{Result, Store, set_name};
+use basalt_sets::placement::assignment::{Assignment, Move};
+use basalt_sets::set_name;
+use basalt_sets::warnings::Warning;
+use basalt_store::{Result, Store};
 use futures_util::future::{Either, join3, select};
 
 use crate::positions::first_online_drive_of_deployment;

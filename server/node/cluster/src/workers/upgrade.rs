@@ -11,8 +11,8 @@ use basalt_engine::seam::Clock;
 use basalt_engine::units::SetIndex;
 use basalt_net::reachability::Reachability;
 use basalt_net::wire::message::{VERSION_LOST_SETS, VERSION_OVERFLOW};
+use basalt_sets::format::epoch;
 use basalt_store::Store;
-use basalt_store::format::epoch;
 
 use crate::runner::Ownership;
 

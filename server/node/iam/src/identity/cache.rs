@@ -10,9 +10,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::seam::{Clock, Moment};
-use basalt_store::lru::Lru;
-use basalt_store::renewal::{RENEW_AFTER, Renewal, RenewalTimers};
-use basalt_store::shared_memory::{Purpose, SharedMemory};
+use basalt_sets::lru::Lru;
+use basalt_sets::renewal::{RENEW_AFTER, Renewal, RenewalTimers};
+use basalt_sets::shared_memory::{Purpose, SharedMemory};
 use basalt_store::{Error, Revision};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD as BASE64;

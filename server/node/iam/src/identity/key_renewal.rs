@@ -10,7 +10,7 @@ use std::time::Duration;
 use basalt_config::stored::SecretCipher;
 use basalt_engine::drive_key::KEYS_OF_SECRETS as KEYS;
 use basalt_engine::seam::Clock;
-use basalt_store::wrapping::{RewrapReminder, RewrapStep};
+use basalt_sets::wrapping::{RewrapReminder, RewrapStep};
 use futures_util::future::LocalBoxFuture;
 
 use super::keyring::{KEYS_MAX, WrappedKeyring};

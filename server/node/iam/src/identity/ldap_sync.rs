@@ -6,8 +6,8 @@
 
 use std::convert::Infallible;
 
-use basalt_store::lru::Lru;
-use basalt_store::shared_memory::Purpose;
+use basalt_sets::lru::Lru;
+use basalt_sets::shared_memory::Purpose;
 use futures_util::future::LocalBoxFuture;
 
 use super::records::AccessKey;

@@ -6,7 +6,7 @@
 
 use basalt_config::stored::SecretCipher;
 use basalt_encoding::secret::Secret;
-use basalt_store::wrapping::KEY_BYTES;
+use basalt_sets::wrapping::KEY_BYTES;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD as BASE64;
 

@@ -11,7 +11,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::seam::Clock;
-use basalt_store::shared_memory::{Charge, Purpose, SharedMemory};
+use basalt_sets::shared_memory::{Charge, Purpose, SharedMemory};
 use futures_util::future::{LocalBoxFuture, try_join};
 use futures_util::{FutureExt, StreamExt, stream};
 

@@ -271,9 +271,9 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
+    use basalt_sets::wrapping::WrappingKeys;
     use basalt_store::Store;
     use basalt_store::testing::{TestStore, WALL_START_MS};
-    use basalt_store::wrapping::WrappingKeys;
     use futures_util::future::join;
 
     use super::*;

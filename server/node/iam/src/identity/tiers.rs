@@ -6,7 +6,7 @@
 //! credentials.
 
 use basalt_encoding::secret::Secret;
-use basalt_store::wrapping::{cipher, open, random, seal};
+use basalt_sets::wrapping::{cipher, open, random, seal};
 use bytes::Bytes;
 
 use super::{

@@ -2,7 +2,7 @@
 //! and its removal frees about as much, so conversion works on nearly full drives.
 
 use basalt_engine::seam::{Clock, Moment};
-use basalt_store::error::{Error, Result};
+use basalt_sets::error::{Error, Result};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use futures_util::{StreamExt, stream};

@@ -4,11 +4,11 @@
 use basalt_engine::record::Record;
 use basalt_engine::units::{Key, Keyspace, SetIndex};
 use basalt_minio::Object;
-use basalt_store::error::{Error, Result};
-use basalt_store::format::epoch;
-use basalt_store::format::minio_stub::MinioStub;
+use basalt_sets::error::{Error, Result};
+use basalt_sets::format::epoch;
+use basalt_sets::format::minio_stub::MinioStub;
+use basalt_sets::warnings::Warning;
 use basalt_store::minio::{awaits_import, records};
-use basalt_store::warnings::Warning;
 use bytes::Bytes;
 
 use super::Converter;

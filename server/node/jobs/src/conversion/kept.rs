@@ -3,7 +3,7 @@
 use std::cell::Cell;
 
 use basalt_minio::{Entry, ListQuery};
-use basalt_store::error::Result;
+use basalt_sets::error::Result;
 use basalt_store::minio::kept::{FOLDER, Finding, Stored, name_of};
 use basalt_store::minio::{from_json, is_too_long};
 use bytes::Bytes;

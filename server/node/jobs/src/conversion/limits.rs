@@ -10,13 +10,13 @@ use basalt_engine::subset::DriveSet;
 use basalt_engine::units::SetIndex;
 use basalt_engine::usage::Usage;
 use basalt_minio::Version;
-use basalt_store::api::StorageClass;
-use basalt_store::error::{Error, Result};
+use basalt_sets::api::StorageClass;
+use basalt_sets::error::{Error, Result};
+use basalt_sets::set_name;
+use basalt_sets::sets::query::STEP_DEADLINE;
+use basalt_sets::shared_memory::{Account, Lease};
 use basalt_store::minio::Takeover;
 use basalt_store::minio::usage::usage_of;
-use basalt_store::set_name;
-use basalt_store::sets::query::STEP_DEADLINE;
-use basalt_store::shared_memory::{Account, Lease};
 use futures_util::future::join_all;
 
 use super::Converter;

@@ -3,9 +3,9 @@
 use std::ops::Range;
 
 use basalt_minio::{Deployment, StoredReader, Version};
-use basalt_store::api::{BodyDigests, Checksum, Source};
-use basalt_store::error::{Result, SourceError};
-use basalt_store::format::minio_stub::Descriptor;
+use basalt_sets::api::{BodyDigests, Checksum, Source};
+use basalt_sets::error::{Result, SourceError};
+use basalt_sets::format::minio_stub::Descriptor;
 use basalt_store::minio::records;
 use bytes::Bytes;
 use xxhash_rust::xxh3::Xxh3Default;

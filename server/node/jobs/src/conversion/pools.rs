@@ -2,7 +2,7 @@
 //! it. That set's files are removed last, so it stays responsible until the end.
 
 use basalt_engine::units::SetIndex;
-use basalt_store::error::Result;
+use basalt_sets::error::Result;
 use futures_util::future::LocalBoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
 

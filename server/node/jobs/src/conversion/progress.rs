@@ -3,12 +3,12 @@
 use basalt_engine::seam::Clock;
 use basalt_engine::units::{Incarnation, Key, Keyspace, OperationId, SetIndex};
 use basalt_minio::Object;
-use basalt_store::api::Condition;
-use basalt_store::error::{Error, Result};
-use basalt_store::format::set_keys::MINIO_PROGRESS;
+use basalt_sets::api::Condition;
+use basalt_sets::error::{Error, Result};
+use basalt_sets::format::set_keys::MINIO_PROGRESS;
+use basalt_sets::register::write::Write;
 use basalt_store::minio::space::Demand;
 use basalt_store::minio::{from_json, to_json};
-use basalt_store::register::write::Write;
 use serde::{Deserialize, Serialize};
 
 use super::Converter;

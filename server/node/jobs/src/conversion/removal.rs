@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use basalt_engine::units::{Key, Keyspace};
 use basalt_minio::{DriveError, DriveId, KeyFiles, Kind, Object};
-use basalt_store::error::{Error, Result};
+use basalt_sets::error::{Error, Result};
+use basalt_sets::register::write::Write;
 use basalt_store::minio::kept::Finding;
 use basalt_store::minio::{Removal, derived_id};
-use basalt_store::register::write::Write;
 use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
 

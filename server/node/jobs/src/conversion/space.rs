@@ -3,11 +3,12 @@
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, SetIndex};
-use basalt_store::api::StorageClass;
-use basalt_store::error::{Error, Result};
+use basalt_sets::api::StorageClass;
+use basalt_sets::error::{Error, Result};
+use basalt_sets::set_name;
+use basalt_sets::sets::query::STEP_DEADLINE;
+use basalt_store::ClassParity;
 use basalt_store::minio::space::{Coding, Demand, Room, SetForecast, shortage};
-use basalt_store::sets::query::STEP_DEADLINE;
-use basalt_store::{ClassParity, set_name};
 use futures_util::future::LocalBoxFuture;
 
 use super::Converter;

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use basalt_engine::units::SetIndex;
-use basalt_store::error::Result;
+use basalt_sets::error::Result;
 use basalt_store::minio::Phase;
 use futures_util::future::{LocalBoxFuture, join_all};
 use serde::{Deserialize, Serialize};

@@ -7,12 +7,12 @@ use std::rc::Rc;
 
 use basalt_engine::record::{Etag, Record};
 use basalt_minio::Sse;
-use basalt_store::api::{Body, ObjectInfo, ObjectPart, Source};
-use basalt_store::error::{Error, Result};
-use basalt_store::format::minio_stub::MinioStub;
+use basalt_sets::api::{Body, ObjectInfo, ObjectPart, Source};
+use basalt_sets::error::{Error, Result};
+use basalt_sets::format::minio_stub::MinioStub;
+use basalt_sets::payload::minio::next_decoded;
 use basalt_store::minio::records;
 use basalt_store::object::get::Object;
-use basalt_store::payload::minio::next_decoded;
 use basalt_store::{Hasher, Objects, Span};
 use md5::{Digest, Md5};
 use xxhash_rust::xxh3::Xxh3Default;

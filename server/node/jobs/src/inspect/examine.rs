@@ -10,9 +10,9 @@ use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::Clock;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, PayloadId, SetIndex};
-use basalt_store::error::Result;
-use basalt_store::payload::window::{ShardFault, Window};
-use basalt_store::version::VersionName;
+use basalt_sets::error::Result;
+use basalt_sets::payload::window::{ShardFault, Window};
+use basalt_sets::version::VersionName;
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
@@ -220,8 +220,8 @@ fn note(drives: &mut Drives, set_position: (SetIndex, DriveIndex), health: Healt
 
 #[cfg(test)]
 mod tests {
-    use basalt_store::api::{Condition, Put, StorageClass};
-    use basalt_store::staging::stage::BytesSource;
+    use basalt_sets::api::{Condition, Put, StorageClass};
+    use basalt_sets::staging::stage::BytesSource;
     use basalt_store::testing::TestStore;
 
     use super::*;

@@ -10,9 +10,9 @@ use basalt_engine::drive::{KeyRange, Peers};
 use basalt_engine::record::{Layout, Record};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, SetIndex};
-use basalt_store::error::{Error, Result};
+use basalt_sets::error::{Error, Result};
+use basalt_sets::payload::window::Window;
 use basalt_store::membership::other_drives::OtherDrives;
-use basalt_store::payload::window::Window;
 use futures_util::stream::{self, StreamExt};
 
 use super::Inspector;

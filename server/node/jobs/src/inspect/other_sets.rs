@@ -3,9 +3,9 @@
 
 use basalt_engine::record::{PayloadForm, Record};
 use basalt_engine::units::{Key, Keyspace, SetIndex};
-use basalt_store::error::{Error, Result};
-use basalt_store::register::range::Range;
-use basalt_store::register::skipped::SkippedItems;
+use basalt_sets::error::{Error, Result};
+use basalt_sets::register::range::Range;
+use basalt_sets::register::skipped::SkippedItems;
 
 use super::Inspector;
 use super::redundancy::Redundancy;

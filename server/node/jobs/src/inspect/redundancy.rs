@@ -9,8 +9,8 @@ use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::Clock;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, SetIndex, Slot};
-use basalt_store::error::{Error, Result};
-use basalt_store::version::VersionName;
+use basalt_sets::error::{Error, Result};
+use basalt_sets::version::VersionName;
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, join_all};
 

@@ -2,11 +2,11 @@
 //! restarts and new rules do not starve the end of a large bucket.
 
 use basalt_engine::units::{Key, Keyspace};
-use basalt_store::api::Condition;
-use basalt_store::error::Result;
-use basalt_store::format::set_keys::LIFECYCLE_POSITIONS;
-use basalt_store::register::write::Write;
-use basalt_store::rules::lifecycle::{Action, Cadence, Scan};
+use basalt_sets::api::Condition;
+use basalt_sets::error::Result;
+use basalt_sets::format::set_keys::LIFECYCLE_POSITIONS;
+use basalt_sets::register::write::Write;
+use basalt_sets::rules::lifecycle::{Action, Cadence, Scan};
 use bytes::Bytes;
 
 use super::LifecyclePass;

@@ -3,9 +3,9 @@
 
 use std::rc::{Rc, Weak};
 
+use basalt_sets::error::Result;
+use basalt_sets::rules::lifecycle::DueExpiry;
 use basalt_store::catalog::EXPORT_FOLDER;
-use basalt_store::error::Result;
-use basalt_store::rules::lifecycle::DueExpiry;
 use futures_util::future::{LocalBoxFuture, OptionFuture};
 
 use super::{Lifecycle, LifecyclePass};

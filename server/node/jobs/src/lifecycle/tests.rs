@@ -2,13 +2,13 @@ use basalt_engine::record::ObjectLockState;
 use basalt_engine::seam::Clock;
 use basalt_engine::sim::WallSkew;
 use basalt_engine::units::BlockCount;
+use basalt_sets::api::{DAY_MS, NewUpload, Put, StorageClass, Versioning};
+use basalt_sets::rules::lifecycle::{Expiration, Filter, NoncurrentExpiry, Rule};
+use basalt_sets::staging::stage::BytesSource;
+use basalt_sets::version::VersionName;
 use basalt_store::Store;
 use basalt_store::VersioningExclusions;
-use basalt_store::api::{DAY_MS, NewUpload, Put, StorageClass, Versioning};
-use basalt_store::rules::lifecycle::{Expiration, Filter, NoncurrentExpiry, Rule};
-use basalt_store::staging::stage::BytesSource;
 use basalt_store::testing::TestStore;
-use basalt_store::version::VersionName;
 use futures_util::future::join;
 
 use super::*;

@@ -1,8 +1,8 @@
 //! Runs the transitions that a lifecycle pass has found on one page, and reports their results.
 
 use basalt_engine::abort_guard::AbortGuard;
-use basalt_store::payload::tier::TierRequest;
-use basalt_store::rules::lifecycle::DueTransition;
+use basalt_sets::payload::tier::TierRequest;
+use basalt_sets::rules::lifecycle::DueTransition;
 use futures_util::stream::{self, StreamExt};
 
 use super::{LifecyclePass, has_changed};

@@ -13,9 +13,9 @@ use basalt_engine::request::{Reply, Request};
 use basalt_engine::units::Incarnation;
 use basalt_net::reader::Head;
 use basalt_net::update::WriteIntent;
-use basalt_store::error::{Error, Result};
-use basalt_store::register::cluster::Consistency;
-use basalt_store::register::range::Range;
+use basalt_sets::error::{Error, Result};
+use basalt_sets::register::cluster::Consistency;
+use basalt_sets::register::range::Range;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 
 use super::scan::scanned;

@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 
 use basalt_engine::units::{Key, Keyspace};
-use basalt_store::error::Result;
-use basalt_store::format::upload::object_key;
+use basalt_sets::error::Result;
+use basalt_sets::format::upload::object_key;
 
 use super::scan::PurgeableKey;
 use super::{Purge, PurgeCandidates};

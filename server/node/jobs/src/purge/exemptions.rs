@@ -16,10 +16,10 @@ use basalt_engine::record::{Kind, PayloadForm, Record};
 use basalt_engine::request::{ListAfter, Reply, Request};
 use basalt_engine::seam::Clock;
 use basalt_engine::units::{Key, Keyspace, PayloadId, SetIndex, Slot};
-use basalt_store::error::Result;
-use basalt_store::format::upload::{State, Upload, object_key, upload_key};
-use basalt_store::register::range::Range;
-use basalt_store::version::{archives_of, may_have_archives};
+use basalt_sets::error::Result;
+use basalt_sets::format::upload::{State, Upload, object_key, upload_key};
+use basalt_sets::register::range::Range;
+use basalt_sets::version::{archives_of, may_have_archives};
 use futures_util::stream::{self, StreamExt};
 
 use super::scan::PurgeableKey;

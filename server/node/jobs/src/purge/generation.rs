@@ -11,9 +11,9 @@ use basalt_engine::request::{Request, SetMap};
 use basalt_engine::seam::Random;
 use basalt_engine::units::{Epoch, Key, Keyspace, OperationId, SetIndex};
 use basalt_net::proposer::{Proposal, ProposalError, Value};
-use basalt_store::error::{Error, Result};
-use basalt_store::register::head::certificate_of;
-use basalt_store::sets::query::Waiter;
+use basalt_sets::error::{Error, Result};
+use basalt_sets::register::head::certificate_of;
+use basalt_sets::sets::query::Waiter;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 
 use super::scan::{PAGE_KEYS, end_of, scanned};

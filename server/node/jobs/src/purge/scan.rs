@@ -9,7 +9,7 @@ use basalt_engine::generation::is_turning;
 use basalt_engine::request::{Reply, Request, ScanEntry};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex, Slot};
-use basalt_store::error::{Error, Result};
+use basalt_sets::error::{Error, Result};
 use futures_util::stream::{self, StreamExt};
 
 use super::{IN_FLIGHT, Purger};

@@ -9,15 +9,15 @@ use std::ops::Range;
 
 use basalt_engine::record::{Kind, Record};
 use basalt_engine::units::{Incarnation, Key, Keyspace, SetIndex};
+use basalt_sets::api::Condition;
+use basalt_sets::error::{Error, Result};
+use basalt_sets::format::epoch::first_term;
+use basalt_sets::format::set_keys::RECEIPTS;
+use basalt_sets::placement::assignment::Move;
+use basalt_sets::register::write::Write;
+use basalt_sets::set_name;
+use basalt_sets::warnings::Warning;
 use basalt_store::Store;
-use basalt_store::api::Condition;
-use basalt_store::error::{Error, Result};
-use basalt_store::format::epoch::first_term;
-use basalt_store::format::set_keys::RECEIPTS;
-use basalt_store::placement::assignment::Move;
-use basalt_store::register::write::Write;
-use basalt_store::set_name;
-use basalt_store::warnings::Warning;
 use bytes::{Buf, Bytes};
 
 use super::Rebalancer;

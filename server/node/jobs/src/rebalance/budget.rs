@@ -15,8 +15,8 @@ use basalt_engine::progress::Progress;
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::units::SetIndex;
 use basalt_net::wire::message::VERSION_PROBES;
+use basalt_sets::payload::pacing::{Start, Starts};
 use basalt_store::Store;
-use basalt_store::payload::pacing::{Start, Starts};
 use basalt_store::repair::settle::LARGE_BYTES;
 use futures_util::future::join_all;
 

@@ -5,12 +5,12 @@ use std::ops::Range;
 use basalt_engine::removed_pools::RemovedPools;
 use basalt_engine::seam::Clock;
 use basalt_engine::units::SetIndex;
+use basalt_sets::error::Error;
+use basalt_sets::placement::assignment::Assignment;
+use basalt_sets::placement::assignment::control::Phase;
+use basalt_sets::register::routing::assignment_key;
+use basalt_sets::set_name;
 use basalt_store::Feature;
-use basalt_store::error::Error;
-use basalt_store::placement::assignment::Assignment;
-use basalt_store::placement::assignment::control::Phase;
-use basalt_store::register::routing::assignment_key;
-use basalt_store::set_name;
 use futures_util::future::LocalBoxFuture;
 
 use super::Rebalancer;

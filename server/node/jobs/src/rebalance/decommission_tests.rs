@@ -6,7 +6,7 @@ use std::time::Duration;
 use basalt_engine::record::{ObjectLockState, PAYLOADS_INLINE_MAX};
 use basalt_engine::seam::Clock;
 use basalt_engine::units::{BlockCount, DriveIndex, SetIndex};
-use basalt_store::error::SourceError;
+use basalt_sets::error::SourceError;
 use basalt_store::testing::{DRIVES, TestStore};
 use basalt_store::{
     Body, BodyDigests, BytesSource, Checksum, CompletionClaims, Condition, CustomerKey, Deletion,

@@ -7,11 +7,11 @@ use std::time::Duration;
 use basalt_engine::record::Layout;
 use basalt_engine::seam::Clock;
 use basalt_engine::units::{Key, Keyspace, SetIndex};
-use basalt_store::error::Result;
-use basalt_store::format::overflow::{self, Overflow};
-use basalt_store::register::range::Range as KeyRange;
-use basalt_store::register::skipped::SkippedItems;
-use basalt_store::staging::space::reserve_covers_any_part;
+use basalt_sets::error::Result;
+use basalt_sets::format::overflow::{self, Overflow};
+use basalt_sets::register::range::Range as KeyRange;
+use basalt_sets::register::skipped::SkippedItems;
+use basalt_sets::staging::space::reserve_covers_any_part;
 
 use super::Rebalancer;
 use super::payloads::JOB;

@@ -9,10 +9,10 @@ use basalt_engine::record::{Fields, Kind, PayloadForm};
 use basalt_engine::seam::Random;
 use basalt_engine::units::{Key, Keyspace, OperationId, SetIndex};
 use basalt_net::loss::found_record;
-use basalt_store::error::{Error, Result};
-use basalt_store::format::tier_stub::{restore_of, set_restore};
-use basalt_store::handle::KeyScope;
-use basalt_store::staging::restage::FromDrives;
+use basalt_sets::error::{Error, Result};
+use basalt_sets::format::tier_stub::{restore_of, set_restore};
+use basalt_sets::handle::KeyScope;
+use basalt_sets::staging::restage::FromDrives;
 use futures_util::future::LocalBoxFuture;
 
 use super::Rebalancer;

@@ -1,7 +1,7 @@
 //! What holds up a move, in words for the operator and with its remedy.
 
 use basalt_engine::units::SetIndex;
-use basalt_store::set_name;
+use basalt_sets::set_name;
 
 /// In rising order of urgency.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, thiserror::Error)]

@@ -8,11 +8,11 @@ use std::collections::BTreeSet;
 use basalt_engine::record::{Fields, Kind, Record};
 use basalt_engine::seam::Clock;
 use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex};
-use basalt_store::api::Condition;
-use basalt_store::error::Result;
-use basalt_store::format::upload::{State, Upload, names_in, upload_key};
-use basalt_store::placement::KeyLocation;
-use basalt_store::register::write::Write;
+use basalt_sets::api::Condition;
+use basalt_sets::error::Result;
+use basalt_sets::format::upload::{State, Upload, names_in, upload_key};
+use basalt_sets::placement::KeyLocation;
+use basalt_sets::register::write::Write;
 use basalt_store::upload::{UploadLocation, is_of_store};
 
 use super::Rebalancer;

@@ -11,12 +11,12 @@ use std::time::Duration;
 use basalt_engine::request::Orphan;
 use basalt_engine::seam::Clock;
 use basalt_engine::units::{Key, Keyspace, OperationId, PayloadId, SetIndex};
-use basalt_store::error::Result;
-use basalt_store::format::epoch::first_term;
-use basalt_store::format::overflow::{self, Overflow};
-use basalt_store::handle::KeyScope;
-use basalt_store::register::range::{ConfirmedEntry, Range};
-use basalt_store::register::skipped::SkippedItems;
+use basalt_sets::error::Result;
+use basalt_sets::format::epoch::first_term;
+use basalt_sets::format::overflow::{self, Overflow};
+use basalt_sets::handle::KeyScope;
+use basalt_sets::register::range::{ConfirmedEntry, Range};
+use basalt_sets::register::skipped::SkippedItems;
 use futures_util::future::LocalBoxFuture;
 use futures_util::{StreamExt, stream};
 

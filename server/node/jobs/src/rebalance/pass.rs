@@ -5,7 +5,7 @@ use std::cell::{Cell, RefCell};
 use std::fmt::Display;
 
 use basalt_engine::units::{Key, Keyspace, SetIndex};
-use basalt_store::error::{Error, Result};
+use basalt_sets::error::{Error, Result};
 
 use super::Rebalancer;
 use super::obstacle::Obstacle;

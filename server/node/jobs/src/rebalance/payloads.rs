@@ -3,7 +3,7 @@
 //!
 //! The forwarding records of one object are processed together, so its versions are scanned once.
 //! Objects are worked on concurrently within the [budget](super::budget), and other cores and nodes copy the large
-//! ones ([`basalt_store::payload::delegation`]).
+//! ones ([`basalt_sets::payload::delegation`]).
 
 use std::cell::RefCell;
 use std::time::Duration;
@@ -11,13 +11,13 @@ use std::time::Duration;
 use basalt_engine::record::{Kind, Record};
 use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::units::{Key, Keyspace, SetIndex};
-use basalt_store::error::Result;
-use basalt_store::format::upload::object_key;
-use basalt_store::handle::KeyScope;
-use basalt_store::payload::admission::Admission;
-use basalt_store::register::range::Range;
-use basalt_store::register::skipped::SkippedItems;
-use basalt_store::version::archived_in;
+use basalt_sets::error::Result;
+use basalt_sets::format::upload::object_key;
+use basalt_sets::handle::KeyScope;
+use basalt_sets::payload::admission::Admission;
+use basalt_sets::register::range::Range;
+use basalt_sets::register::skipped::SkippedItems;
+use basalt_sets::version::archived_in;
 use futures_util::stream::{self, StreamExt};
 
 use super::Rebalancer;

@@ -12,12 +12,12 @@ use basalt_engine::removed_pools::RemovedPools;
 use basalt_engine::seam::Clock;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::SetIndex;
+use basalt_sets::error::Error;
+use basalt_sets::placement::assignment::Assignment;
+use basalt_sets::placement::assignment::control::Phase;
+use basalt_sets::staging::space::reserve_bytes;
 use basalt_store::Feature;
-use basalt_store::error::Error;
 use basalt_store::minio::to_json;
-use basalt_store::placement::assignment::Assignment;
-use basalt_store::placement::assignment::control::Phase;
-use basalt_store::staging::space::reserve_bytes;
 use futures_util::future::LocalBoxFuture;
 use serde::{Deserialize, Serialize};
 

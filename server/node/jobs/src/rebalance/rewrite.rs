@@ -19,20 +19,20 @@ use basalt_engine::seam::Random;
 use basalt_engine::units::{
     DriveIndex, Key, Keyspace, OperationId, PayloadId, SetIndex, VersionId,
 };
+use basalt_sets::api::{Condition, StorageClass};
+use basalt_sets::error::Result;
+use basalt_sets::format::manifest;
+use basalt_sets::format::tier_stub::restore_of;
+use basalt_sets::format::upload::names_in;
+use basalt_sets::placement::KeyLocation;
+use basalt_sets::register::head::KeyRead;
+use basalt_sets::register::range::Range;
+use basalt_sets::register::write::Write;
+use basalt_sets::staging::restage::FromDrives;
+use basalt_sets::staging::stage::{self, Staged};
+use basalt_sets::version::archived_in;
 use basalt_store::Content;
-use basalt_store::api::{Condition, StorageClass};
-use basalt_store::error::Result;
-use basalt_store::format::manifest;
-use basalt_store::format::tier_stub::restore_of;
-use basalt_store::format::upload::names_in;
-use basalt_store::placement::KeyLocation;
-use basalt_store::register::head::KeyRead;
-use basalt_store::register::range::Range;
-use basalt_store::register::write::Write;
-use basalt_store::staging::restage::FromDrives;
-use basalt_store::staging::stage::{self, Staged};
 use basalt_store::upload::{RECODING_MS, UploadLocation, begun_ms, is_of_store, new_id};
-use basalt_store::version::archived_in;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 
 use super::Rebalancer;

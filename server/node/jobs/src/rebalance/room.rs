@@ -12,8 +12,8 @@ use std::time::Duration;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::units::SetIndex;
-use basalt_store::error::Result;
-use basalt_store::staging::space::reserve_bytes;
+use basalt_sets::error::Result;
+use basalt_sets::staging::space::reserve_bytes;
 
 use super::Rebalancer;
 use super::reshape::ReshapeSide;

@@ -1,11 +1,11 @@
 //! The space of erasure sets, which decides their shares and whether a pool can be decommissioned.
 
 use basalt_engine::units::SetIndex;
-use basalt_store::api::StorageClass;
-use basalt_store::error::{Error, Result};
-use basalt_store::placement::PARTITIONS;
-use basalt_store::placement::assignment::{Assignment, SHARE_BYTES};
-pub(super) use basalt_store::staging::space::FILL_PERCENT_MAX;
+use basalt_sets::api::StorageClass;
+use basalt_sets::error::{Error, Result};
+use basalt_sets::placement::PARTITIONS;
+use basalt_sets::placement::assignment::{Assignment, SHARE_BYTES};
+pub(super) use basalt_sets::staging::space::FILL_PERCENT_MAX;
 
 use super::Rebalancer;
 use crate::Jobs;

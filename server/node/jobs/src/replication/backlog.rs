@@ -9,20 +9,20 @@ use std::collections::VecDeque;
 use basalt_engine::record::{Fields, Kind, Record};
 use basalt_engine::request::ListAfter;
 use basalt_engine::units::{Key, Keyspace, OperationId, SetIndex, Slot};
-use basalt_store::api::Bucket;
-use basalt_store::error::{Error, Result};
-use basalt_store::format::replication_status::VersionReplication;
-use basalt_store::lru::Lru;
-use basalt_store::object::routed::{RoutedKey, WritableKey};
-use basalt_store::register::noncurrent::Version;
-use basalt_store::register::range::Range;
-use basalt_store::register::records::own_id;
-use basalt_store::replication_queue::tasks::{PendingRemoval, task_key};
-use basalt_store::rules::merge::Stamps;
-use basalt_store::rules::replication::Targets;
-use basalt_store::version::{
+use basalt_sets::api::Bucket;
+use basalt_sets::error::{Error, Result};
+use basalt_sets::format::replication_status::VersionReplication;
+use basalt_sets::lru::Lru;
+use basalt_sets::register::noncurrent::Version;
+use basalt_sets::register::range::Range;
+use basalt_sets::register::records::own_id;
+use basalt_sets::rules::merge::Stamps;
+use basalt_sets::rules::replication::Targets;
+use basalt_sets::version::{
     VersionName, VersionSelector, archive_slot, archived_in, archives_of, generation_of,
 };
+use basalt_store::object::routed::{RoutedKey, WritableKey};
+use basalt_store::replication_queue::tasks::{PendingRemoval, task_key};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 

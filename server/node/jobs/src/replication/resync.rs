@@ -10,18 +10,18 @@ use std::time::Duration;
 
 use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::SetIndex;
+use basalt_sets::api::{Bucket, ListVersions, ListedVersion, VersionsFrom};
+use basalt_sets::error::{Error, Result};
+use basalt_sets::format::replication_status::VersionReplication;
+use basalt_sets::format::set_keys::RESYNCS;
+use basalt_sets::placement::LEGACY_RECORD_SET;
+use basalt_sets::register::skipped::SkippedItems;
+use basalt_sets::rules::replication::{ReplicatedChange, Rules, TargetId, Targets};
+use basalt_sets::version::VersionName;
 use basalt_store::Feature;
-use basalt_store::api::{Bucket, ListVersions, ListedVersion, VersionsFrom};
-use basalt_store::error::{Error, Result};
-use basalt_store::format::replication_status::VersionReplication;
-use basalt_store::format::set_keys::RESYNCS;
-use basalt_store::placement::LEGACY_RECORD_SET;
-use basalt_store::register::skipped::SkippedItems;
 use basalt_store::replication_queue::tasks::{
     Bookmark, NAMING_TAKES_MS, PAGE, is_marking, task_key,
 };
-use basalt_store::rules::replication::{ReplicatedChange, Rules, TargetId, Targets};
-use basalt_store::version::VersionName;
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use serde::de::DeserializeOwned;

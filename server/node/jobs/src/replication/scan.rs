@@ -7,16 +7,16 @@ use std::collections::BTreeSet;
 use basalt_engine::checksum::crc64;
 use basalt_engine::seam::Clock;
 use basalt_engine::units::{Incarnation, Key, Keyspace, SetIndex, Slot};
-use basalt_store::api::Bucket;
-use basalt_store::error::Result;
-use basalt_store::format::set_keys::{
+use basalt_sets::api::Bucket;
+use basalt_sets::error::Result;
+use basalt_sets::format::set_keys::{
     CATCHING_UP, REMOVALS, REPEATED_REMOVALS, REPLICA_UPLOADS, RESCAN, RESYNCS,
 };
-use basalt_store::register::noncurrent::Version;
+use basalt_sets::register::noncurrent::Version;
+use basalt_sets::rules::replication::TargetId;
+use basalt_sets::version::archived_in;
 use basalt_store::replication_queue::PendingRemoval;
 use basalt_store::replication_queue::tasks::repeated_removals_at;
-use basalt_store::rules::replication::TargetId;
-use basalt_store::version::archived_in;
 use bytes::Bytes;
 
 use super::Replication;

@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 
 use basalt_engine::units::{Key, SetIndex};
-use basalt_store::api::{Bucket, Condition};
-use basalt_store::error::Result;
-use basalt_store::format::set_keys::{REPLICA_UPLOADS, REPLICATION_STATISTICS};
-use basalt_store::register::head::KeyRead;
-use basalt_store::register::range::Range;
-use basalt_store::register::write::Write;
+use basalt_sets::api::{Bucket, Condition};
+use basalt_sets::error::Result;
+use basalt_sets::format::set_keys::{REPLICA_UPLOADS, REPLICATION_STATISTICS};
+use basalt_sets::register::head::KeyRead;
+use basalt_sets::register::range::Range;
+use basalt_sets::register::write::Write;
+use basalt_sets::rules::replication::TargetId;
+use basalt_sets::version::VersionName;
 use basalt_store::replication_queue::tasks::task_key;
-use basalt_store::rules::replication::TargetId;
-use basalt_store::version::VersionName;
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, join_all};
 use serde::{Deserialize, Serialize};

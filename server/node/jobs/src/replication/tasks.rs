@@ -3,23 +3,23 @@
 
 use basalt_engine::seam::Clock;
 use basalt_engine::units::{Key, Keyspace, SetIndex};
-use basalt_store::RulesRevision;
-use basalt_store::api::{
+use basalt_sets::api::{
     Bucket, Deletion, ListVersions, ListedVersion, Tags, Versioning, VersionsFrom,
 };
-use basalt_store::error::{Error, Result};
-use basalt_store::format::replication_status::VersionReplication;
-use basalt_store::format::set_keys::{CATCHING_UP, RESCAN};
-use basalt_store::register::noncurrent::Version;
-use basalt_store::register::records::own_id;
-use basalt_store::register::skipped::SkippedItems;
+use basalt_sets::error::{Error, Result};
+use basalt_sets::format::replication_status::VersionReplication;
+use basalt_sets::format::set_keys::{CATCHING_UP, RESCAN};
+use basalt_sets::register::noncurrent::Version;
+use basalt_sets::register::records::own_id;
+use basalt_sets::register::skipped::SkippedItems;
+use basalt_sets::rules::replication::{ReplicatedChange, Rules, TargetId, Targets};
+use basalt_sets::version::VersionName;
+use basalt_store::RulesRevision;
 use basalt_store::replication_queue::QUICK_WRITE;
 use basalt_store::replication_queue::tasks::{
     Bookmark, DeleteOrigin, KEYS_IN_FLIGHT, NAMING_TAKES_MS, PAGE, PendingRemoval, REPEAT_AFTER_MS,
     task_key,
 };
-use basalt_store::rules::replication::{ReplicatedChange, Rules, TargetId, Targets};
-use basalt_store::version::VersionName;
 use basalt_store::{Authority, Feature};
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, join_all};

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use basalt_store::version::VersionName;
+use basalt_sets::version::VersionName;
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 

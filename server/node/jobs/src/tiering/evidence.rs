@@ -10,13 +10,13 @@
 
 use basalt_engine::record::Record;
 use basalt_engine::units::{Incarnation, Key, Keyspace, SetIndex};
-use basalt_store::api::Condition;
-use basalt_store::error::Result;
-use basalt_store::format::epoch::first_term;
-use basalt_store::format::set_keys::RECEIPTS;
-use basalt_store::payload::tier::TierRequest;
-use basalt_store::register::write::Write;
-use basalt_store::warnings::Warning;
+use basalt_sets::api::Condition;
+use basalt_sets::error::Result;
+use basalt_sets::format::epoch::first_term;
+use basalt_sets::format::set_keys::RECEIPTS;
+use basalt_sets::payload::tier::TierRequest;
+use basalt_sets::register::write::Write;
+use basalt_sets::warnings::Warning;
 use bytes::{Buf, Bytes};
 
 use super::Tiering;

@@ -6,11 +6,11 @@
 //! others are in [`super::set_reference`].
 
 use basalt_engine::units::{Incarnation, OperationId};
-use basalt_store::format::tier_stub::{Stub, put_text, take_text};
-use basalt_store::version::VersionName;
+use basalt_sets::format::tier_stub::{Stub, put_text, take_text};
+use basalt_sets::version::VersionName;
 use bytes::{Buf, BufMut, Bytes};
 
-pub(crate) const FOLDER: &str = basalt_store::format::set_keys::TIER_REFERENCES;
+pub(crate) const FOLDER: &str = basalt_sets::format::set_keys::TIER_REFERENCES;
 /// Begins the name of a reference to an object that MinIO put on the tier.
 pub(crate) const MINIO_PREFIX: &str = "minio-";
 

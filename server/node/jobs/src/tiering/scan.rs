@@ -3,9 +3,9 @@
 use std::collections::VecDeque;
 
 use basalt_engine::units::SetIndex;
-use basalt_store::error::Result;
-use basalt_store::register::range::Range;
-use basalt_store::register::skipped::SkippedItems;
+use basalt_sets::error::Result;
+use basalt_sets::register::range::Range;
+use basalt_sets::register::skipped::SkippedItems;
 use basalt_store::{Store, Values};
 use bytes::Bytes;
 

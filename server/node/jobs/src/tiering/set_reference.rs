@@ -10,12 +10,12 @@
 use basalt_engine::record::Record;
 use basalt_engine::seam::Random;
 use basalt_engine::units::{Incarnation, Key, Keyspace, OperationId, SetIndex};
-use basalt_store::api::Condition;
-use basalt_store::error::{Error, Result};
-use basalt_store::format::epoch::first_term;
-use basalt_store::format::set_keys::SET_TIER_REFERENCES;
-use basalt_store::register::range::Range;
-use basalt_store::register::write::Write;
+use basalt_sets::api::Condition;
+use basalt_sets::error::{Error, Result};
+use basalt_sets::format::epoch::first_term;
+use basalt_sets::format::set_keys::SET_TIER_REFERENCES;
+use basalt_sets::register::range::Range;
+use basalt_sets::register::write::Write;
 use bytes::{Buf, BufMut};
 
 use super::Tiering;

@@ -7,13 +7,13 @@
 use std::collections::BTreeMap;
 
 use basalt_engine::units::{Key, Keyspace, OperationId, SetIndex};
-use basalt_store::error::{Error, Result};
-use basalt_store::format::tier_stub::Stub;
+use basalt_sets::error::{Error, Result};
+use basalt_sets::format::tier_stub::Stub;
+use basalt_sets::payload::tier::TierRequest;
+use basalt_sets::payload::tier::outages::Outages;
+use basalt_sets::register::bucket_record::CachedBucket;
+use basalt_sets::register::skipped::SkippedItems;
 use basalt_store::object::get::Object;
-use basalt_store::payload::tier::TierRequest;
-use basalt_store::payload::tier::outages::Outages;
-use basalt_store::register::bucket_record::CachedBucket;
-use basalt_store::register::skipped::SkippedItems;
 use futures_util::future::{LocalBoxFuture, join_all};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 

@@ -10,15 +10,15 @@ use basalt_engine::drive::READ_GRACE_PERIOD;
 use basalt_engine::seam::Clock;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{BlockCount, DriveIndex, Key, Keyspace, SetIndex};
+use basalt_sets::encryption::{CustomerKey, RequestedEncryption};
+use basalt_sets::error::{Error, Result};
+use basalt_sets::payload::tier::TierRequest;
+use basalt_sets::register::range;
+use basalt_sets::rules::lifecycle::{DueTransition, Rule, Rules, Transition, TransitionTime};
+use basalt_sets::staging::stage::BytesSource;
 use basalt_store::Span;
 use basalt_store::Store;
 use basalt_store::VersioningExclusions;
-use basalt_store::encryption::{CustomerKey, RequestedEncryption};
-use basalt_store::error::{Error, Result};
-use basalt_store::payload::tier::TierRequest;
-use basalt_store::register::range;
-use basalt_store::rules::lifecycle::{DueTransition, Rule, Rules, Transition, TransitionTime};
-use basalt_store::staging::stage::BytesSource;
 use basalt_store::testing::{TestStore, free_orphans, settle_all};
 use basalt_store::{
     Body, CompletionClaims, Condition, Deletion, NewUpload, ObjectInfo, PartName, Put, VersionName,

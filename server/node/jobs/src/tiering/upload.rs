@@ -6,13 +6,13 @@
 
 use basalt_engine::record::Layout;
 use basalt_engine::units::Key;
+use basalt_sets::encryption::chunks::ChunkEncryptor;
+use basalt_sets::error::Result;
+use basalt_sets::format::tier_stub::Stub;
+use basalt_sets::payload::read::{PayloadReader, ReadAdmission};
+use basalt_sets::payload::tier::{TierRequest, Transfer};
+use basalt_sets::shared_memory::Lease;
 use basalt_store::Span;
-use basalt_store::encryption::chunks::ChunkEncryptor;
-use basalt_store::error::Result;
-use basalt_store::format::tier_stub::Stub;
-use basalt_store::payload::read::{PayloadReader, ReadAdmission};
-use basalt_store::payload::tier::{TierRequest, Transfer};
-use basalt_store::shared_memory::Lease;
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
 use futures_util::stream::{FuturesUnordered, StreamExt};

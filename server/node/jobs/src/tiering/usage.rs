@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use basalt_store::error::{Error, Result};
+use basalt_sets::error::{Error, Result};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 

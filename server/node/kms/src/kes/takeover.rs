@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use basalt_engine::seam::{Clock, Moment};
 use basalt_minio::{Error, KesDecrypt, KesRequest, Result};
-use basalt_store::key_service::{KeyService, KeyServiceErrorKind};
-use basalt_store::lru::Lru;
+use basalt_sets::key_service::{KeyService, KeyServiceErrorKind};
+use basalt_sets::lru::Lru;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use basalt_encoding::secret::Secret;
 use basalt_encoding::text_encoding;
 use basalt_engine::seam::{Clock, SpawnBlocking};
-use basalt_store::key_service::KeyServiceError;
+use basalt_sets::key_service::KeyServiceError;
 use serde_json::{Value, json};
 
 use super::Vault;

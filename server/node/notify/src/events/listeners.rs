@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use basalt_engine::seam::Moment;
 use basalt_net::wire::message::{EventStreamFilter, StreamBatch};
-use basalt_store::shared_memory::{Purpose, SharedMemory};
+use basalt_sets::shared_memory::{Purpose, SharedMemory};
 use serde::Deserialize;
 use xxhash_rust::xxh3::xxh3_64;
 

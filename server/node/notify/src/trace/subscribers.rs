@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use basalt_engine::seam::Moment;
 use basalt_net::wire::message::TraceStreamFilter;
-use basalt_store::shared_memory::{Purpose, SharedMemory};
+use basalt_sets::shared_memory::{Purpose, SharedMemory};
 
 use super::{Service, Trace};
 use crate::ring_buffer::Ring;

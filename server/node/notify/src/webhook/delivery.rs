@@ -10,7 +10,7 @@ use std::time::Duration;
 use basalt_engine::backoff::Backoff;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Clock, Spawn, SpawnBlocking};
-use basalt_store::shared_memory::{Account, Lease, Purpose, SharedMemory};
+use basalt_sets::shared_memory::{Account, Lease, Purpose, SharedMemory};
 use basalt_store::{Feature, Store, set_aside_queue};
 use bytes::Bytes;
 use futures_channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};

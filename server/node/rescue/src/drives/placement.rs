@@ -12,8 +12,8 @@ use basalt_engine::seam::Storage;
 use basalt_engine::superblock::SetCount;
 use basalt_engine::tree::scan::successor_name;
 use basalt_engine::units::{DeploymentId, DriveIndex, SetIndex};
-use basalt_store::set_name;
-use basalt_store::watermark::Watermark;
+use basalt_sets::set_name;
+use basalt_sets::watermark::Watermark;
 
 use super::{Drives, GivenDrive, PlacedDrive};
 use crate::report::{Finding, Severity};

@@ -1,15 +1,15 @@
 //! A bucket's default encryption. It is stored in the bucket's record, which every write reads
 //! anyway. Whether the bucket blocks SSE-C is a separate setting, which only SSE-C writes read.
 
+use basalt_sets::api::bucket_config::DefaultEncryption;
+use basalt_sets::encryption::RequestedEncryption;
+use basalt_sets::error::{EncryptionError, Error, Result};
+use basalt_sets::format::bucket::Value;
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
 use super::Buckets;
 use super::setting_table::BucketSetting;
-use crate::api::bucket_config::DefaultEncryption;
-use crate::encryption::RequestedEncryption;
-use crate::error::{EncryptionError, Error, Result};
-use crate::format::bucket::Value;
 
 /// Nodes of earlier releases could not read a bucket record with another bit.
 const BLOCKED: BucketSetting = BucketSetting::BlockedEncryption;

@@ -4,13 +4,13 @@
 //! Invariants: object lock cannot be disabled, and a bucket with object lock keeps every version of
 //! every key.
 
+use basalt_sets::api::bucket_config::Lock;
+use basalt_sets::error::Result;
+use basalt_sets::format::bucket::Value;
+use basalt_sets::sets::Feature;
 use futures_util::future::LocalBoxFuture;
 
 use super::Buckets;
-use crate::api::bucket_config::Lock;
-use crate::error::Result;
-use crate::format::bucket::Value;
-use crate::sets::Feature;
 
 impl Buckets {
     /// Enables object lock on a fully versioned bucket, or changes its default retention. Existing

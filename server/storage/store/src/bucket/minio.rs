@@ -1,15 +1,15 @@
 //! Creates the buckets of a MinIO deployment.
 
+use basalt_sets::api::Versioning;
+use basalt_sets::api::bucket_config::Lock;
+use basalt_sets::api::versioning_exclusions::VersioningExclusions;
+use basalt_sets::error::{Error, Result};
+use basalt_sets::format::bucket::{State, Value};
+use basalt_sets::sets::Feature;
 use futures_util::future::LocalBoxFuture;
 
 use super::{ATTEMPTS, Buckets};
-use crate::api::Versioning;
-use crate::api::bucket_config::Lock;
-use crate::api::versioning_exclusions::VersioningExclusions;
-use crate::error::{Error, Result};
-use crate::format::bucket::{State, Value};
 use crate::minio::Phase;
-use crate::sets::Feature;
 
 impl Buckets {
     /// Has no effect if the bucket exists or the import has finished.

@@ -1,12 +1,12 @@
 //! Counts the parts of a bucket's unfinished uploads. Drives keep no counter for them, so they are listed.
 
 use basalt_engine::units::{Incarnation, Key, Keyspace, SetIndex};
+use basalt_sets::error::Result;
+use basalt_sets::format::upload::names_in;
+use basalt_sets::register::range::Range;
 use futures_util::future::{LocalBoxFuture, try_join_all};
 
 use super::Buckets;
-use crate::error::Result;
-use crate::format::upload::names_in;
-use crate::register::range::Range;
 use crate::upload::is_of_store;
 
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]

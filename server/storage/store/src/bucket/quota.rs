@@ -15,15 +15,15 @@ use std::time::Duration;
 use basalt_engine::record::Record;
 use basalt_engine::seam::{Clock, Moment, Spawn};
 use basalt_engine::units::{Incarnation, SetIndex};
+use basalt_sets::api::Versioning;
+use basalt_sets::api::bucket_config::Quota;
+use basalt_sets::error::{Error, Result};
+use basalt_sets::lru::Lru;
+use basalt_sets::version::is_null;
 use futures_util::future::join_all;
 
 use super::Buckets;
 use super::parts::PartUsage;
-use crate::api::Versioning;
-use crate::api::bucket_config::Quota;
-use crate::error::{Error, Result};
-use crate::lru::Lru;
-use crate::version::is_null;
 
 /// How long reported usage is trusted. After that it is refreshed in the background.
 const FRESH: Duration = Duration::from_secs(1);

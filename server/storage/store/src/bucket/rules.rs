@@ -8,15 +8,15 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::seam::{Clock, Moment, Random};
+use basalt_sets::api::bucket_config::RulesRevision;
+use basalt_sets::error::{Error, Result};
+use basalt_sets::format::bucket::Value;
+use basalt_sets::lru::Lru;
+use basalt_sets::rules::lifecycle::{Presentation, Rules};
+use basalt_sets::sets::Feature;
 use futures_util::future::LocalBoxFuture;
 
 use super::{ATTEMPTS, Buckets};
-use crate::api::bucket_config::RulesRevision;
-use crate::error::{Error, Result};
-use crate::format::bucket::Value;
-use crate::lru::Lru;
-use crate::rules::lifecycle::{Presentation, Rules};
-use crate::sets::Feature;
 
 /// How long responses use cached rules without reading the bucket.
 const CACHED_FOR: Duration = Duration::from_secs(1);

@@ -11,20 +11,20 @@ use basalt_engine::seam::Clock;
 use basalt_engine::units::{Incarnation, Key, Keyspace};
 use basalt_net::cross_set::Expected;
 use basalt_net::wire::message::VERSION_ANY_BUCKET;
+use basalt_sets::api::Condition;
+use basalt_sets::error::{Error, Result};
+use basalt_sets::format::restriction::{Edit, Restriction};
+use basalt_sets::register::cluster::{Consistency, Content, RecordScan, Restrictions};
+use basalt_sets::register::range::{LOOKUPS_IN_FLIGHT, Range};
+use basalt_sets::register::write::Write;
+use basalt_sets::sets::Feature;
+use basalt_sets::shared_read::{Fetched, LEASE_EXPIRY, Leased};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{LocalBoxFuture, try_join_all};
 
 use super::Buckets;
 use super::setting_table::BucketSetting;
-use crate::api::Condition;
-use crate::error::{Error, Result};
-use crate::format::restriction::{Edit, Restriction};
-use crate::register::cluster::{Consistency, Content, RecordScan, Restrictions};
-use crate::register::range::{LOOKUPS_IN_FLIGHT, Range};
-use crate::register::write::Write;
-use crate::sets::Feature;
-use crate::shared_read::{Fetched, LEASE_EXPIRY, Leased};
 
 /// The only setting that can have a pending restriction.
 const POLICY: &str = BucketSetting::Policy.name();

@@ -9,14 +9,14 @@ use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::Clock;
 use basalt_engine::units::{DriveIndex, Incarnation, SetIndex};
 use basalt_engine::usage::Usage;
+use basalt_sets::api::Bucket;
+use basalt_sets::error::{Error, Result};
+use basalt_sets::register::cluster::Consistency;
+use basalt_sets::sets::query::STEP_DEADLINE;
 use futures_util::future::{LocalBoxFuture, join_all};
 use futures_util::{StreamExt, stream};
 
 use super::Buckets;
-use crate::api::Bucket;
-use crate::error::{Error, Result};
-use crate::register::cluster::Consistency;
-use crate::sets::query::STEP_DEADLINE;
 
 /// Buckets per page of a drive's usage report.
 const PAGE_BUCKETS: u32 = 1000;

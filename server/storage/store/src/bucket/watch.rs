@@ -1,13 +1,13 @@
 //! Lets a worker follow the list of buckets without reading it while it stays the same.
 
 use basalt_engine::units::SetIndex;
+use basalt_sets::api::Bucket;
+use basalt_sets::error::Result;
+use basalt_sets::register::bucket_record::bucket_key;
+use basalt_sets::sets::changes::ChangeFeeds;
 use futures_util::future::LocalBoxFuture;
 
 use super::Buckets;
-use crate::api::Bucket;
-use crate::error::Result;
-use crate::register::bucket_record::bucket_key;
-use crate::sets::changes::ChangeFeeds;
 
 /// Watches a read quorum of sets, one of which stores every acknowledged change of a bucket.
 #[derive(Default)]

@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use basalt_engine::seam::Moment;
+use basalt_sets::error::{Error, Result};
+use basalt_sets::wrapping::KEY_BYTES;
 use futures_util::future::{LocalBoxFuture, Shared};
 
 use super::wrapped::KekName;
-use crate::error::{Error, Result};
-use crate::wrapping::KEY_BYTES;
 
 /// Failures in a row that are retried at once, and the pause between later attempts.
 const QUICK_ATTEMPTS: u32 = 3;

@@ -11,16 +11,16 @@ use std::time::Duration;
 
 use basalt_engine::drive_key::KEY_OF_OBJECTS;
 use basalt_engine::seam::{Clock, Spawn};
+use basalt_sets::error::{EncryptionError, Error, Result};
+use basalt_sets::key_service::KeyService;
+use basalt_sets::sets::Feature;
+use basalt_sets::wrapping::{KEY_BYTES, random};
 use futures_util::FutureExt;
 
 use super::Keyring;
 use super::cache::{Load, Lookup, Purpose};
 use super::lost_keys::is_lost;
 use super::wrapped::{self, KekName, ServiceWrapped, WrappedKek};
-use crate::error::{EncryptionError, Error, Result};
-use crate::key_service::KeyService;
-use crate::sets::Feature;
-use crate::wrapping::{KEY_BYTES, random};
 
 /// How long a request waits for a load after the previous one has failed. Otherwise requests for
 /// encrypted objects would fill the node while the service hangs.

@@ -4,14 +4,15 @@
 //! Invariants: a key is replaced only if the operator has marked what wraps it as old or lost. The
 //! replaced key stays in the record, so its objects are readable again if the lost key is found.
 
+use basalt_sets::encryption::envelope::{Envelope, ObjectKey};
+use basalt_sets::error::{EncryptionError, Error, Result};
+use basalt_sets::key_service::KeyServiceErrorKind;
+use basalt_sets::sets::Feature;
+use basalt_sets::wrapping::random;
+
 use super::Keyring;
 use super::cache::Purpose;
 use super::wrapped::{self, KekName, WrappedKek};
-use crate::encryption::envelope::{Envelope, ObjectKey};
-use crate::error::{EncryptionError, Error, Result};
-use crate::key_service::KeyServiceErrorKind;
-use crate::sets::Feature;
-use crate::wrapping::random;
 
 /// So many keys fit a record.
 const KEKS_MAX: usize = 6;

@@ -5,12 +5,12 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use basalt_engine::seam::Clock;
+use basalt_sets::error::Error;
+use basalt_sets::key_service::{KeyService, KeyServiceErrorKind};
 
 use super::Keyring;
 use super::rewrap::TEST_CONTEXT;
 use super::wrapped::KekName;
-use crate::error::Error;
-use crate::key_service::{KeyService, KeyServiceErrorKind};
 
 const INTERVAL: Duration = Duration::from_secs(10);
 /// A test of the default key appears in the service's audit log, so only every third probe has one.

@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use basalt_sets::error::{EncryptionError, Error, Result};
+use basalt_sets::key_service::{KeyService, KeyServiceError, KeyServiceErrorKind};
+use basalt_sets::wrapping::{RewrapReminder, RewrapStep};
 use futures_util::future::LocalBoxFuture;
 
 use super::Keyring;
 use super::cache::Purpose;
 use super::wrapped::{self, KekName, NAMED_KEYS, ServiceWrapped, WrappedKek};
-use crate::error::{EncryptionError, Error, Result};
-use crate::key_service::{KeyService, KeyServiceError, KeyServiceErrorKind};
-use crate::wrapping::{RewrapReminder, RewrapStep};
 
 /// The interval between attempts, while drives or the service are offline or another node is rewrapping.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);

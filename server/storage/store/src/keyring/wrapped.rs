@@ -10,13 +10,12 @@
 use std::cmp::Reverse;
 
 use basalt_engine::drive_key::KEY_OF_OBJECTS;
+use basalt_sets::error::{EncryptionError, Error, Result};
+use basalt_sets::key_service::{DataKey, KeyService, KeyServiceErrorKind};
+use basalt_sets::register::cluster::IN_RECORD_BYTES_MAX;
+use basalt_sets::wrapping::{KEY_BYTES, cipher, open, seal};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-
-use crate::error::{EncryptionError, Error, Result};
-use crate::key_service::{DataKey, KeyService, KeyServiceErrorKind};
-use crate::register::cluster::IN_RECORD_BYTES_MAX;
-use crate::wrapping::{KEY_BYTES, cipher, open, seal};
 
 /// The earlier wraps that one key keeps.
 const EARLIER_WRAPS_MAX: usize = 7;

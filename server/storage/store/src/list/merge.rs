@@ -11,11 +11,10 @@ use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
 
 use basalt_engine::units::{Key, SetIndex};
+use basalt_sets::error::Result;
+use basalt_sets::placement::PARTITIONS;
+use basalt_sets::register::Registers;
 use futures_util::future::try_join_all;
-
-use crate::error::Result;
-use crate::placement::PARTITIONS;
-use crate::register::Registers;
 
 /// The entries of one erasure set, in key order.
 pub(crate) trait Source {

@@ -18,14 +18,14 @@ use futures_util::{StreamExt, stream};
 pub(crate) use self::skipping::RecentChanges;
 use self::skipping::{Skipping, behind};
 use super::Lister;
-use crate::api::{
+use crate::minio::{awaits_import, is_too_long, records};
+use basalt_sets::api::{
     List, ListFrom, ListVersions, Listed, ListedVersion, Listing, VersionListing, VersionsFrom,
 };
-use crate::error::{Error, Result};
-use crate::minio::{awaits_import, is_too_long, records};
-use crate::register::range::listed_object;
-use crate::register::skipped::SkippedItems;
-use crate::version::VersionName;
+use basalt_sets::error::{Error, Result};
+use basalt_sets::register::range::listed_object;
+use basalt_sets::register::skipped::SkippedItems;
+use basalt_sets::version::VersionName;
 
 const READS_IN_FLIGHT: usize = 32;
 const PAGE_KEYS_MAX: usize = 1001;

@@ -6,14 +6,14 @@
 mod walk;
 
 use basalt_engine::units::{Incarnation, Key, Keyspace, SetIndex};
+use basalt_sets::api::{ListVersions, VersionListing};
+use basalt_sets::error::Result;
+use basalt_sets::register::skipped::{SkippedItems, or_skip};
 use futures_util::future::LocalBoxFuture;
 
 use self::walk::{Entry, Walk};
 use super::Lister;
 use super::merge::{Merge, Source};
-use crate::api::{ListVersions, VersionListing};
-use crate::error::Result;
-use crate::register::skipped::{SkippedItems, or_skip};
 
 impl Lister {
     pub fn list_versions(&self, list: ListVersions) -> LocalBoxFuture<'_, Result<VersionListing>> {

@@ -9,10 +9,10 @@ use basalt_engine::drive::READ_GRACE_PERIOD;
 use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{Epoch, SetIndex};
+use basalt_sets::error::Result;
 use futures_util::future::LocalBoxFuture;
 
 use super::SetMembership;
-use crate::error::Result;
 
 /// Shards may be freed for this long after a fence began. Drives keep a shard longer than that once
 /// a writer has checked it, so nothing is freed that was checked under the new map. The difference

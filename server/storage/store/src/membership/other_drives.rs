@@ -17,12 +17,12 @@ use basalt_engine::seam::{Clock, Random};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveId, DriveIndex, Incarnation, Key, PayloadId, SetIndex, Slot};
 use basalt_engine::{Error as DriveError, Result as DriveResult};
+use basalt_sets::api::StorageClass;
+use basalt_sets::error::Result;
+use basalt_sets::sets::query::STEP_DEADLINE;
 use futures_util::future::join_all;
 
 use super::{SetMembership, map_key};
-use crate::api::StorageClass;
-use crate::error::Result;
-use crate::sets::query::STEP_DEADLINE;
 
 /// Keys or buckets that one request asks a drive for.
 const PAGE: u32 = 512;

@@ -4,11 +4,11 @@
 use std::collections::BTreeSet;
 
 use basalt_engine::units::{Incarnation, Key, Keyspace};
+use basalt_sets::error::{Error, Result};
 use futures_util::future::LocalBoxFuture;
 use serde::{Deserialize, Serialize};
 
 use super::{Minio, derived_id, from_json, is_too_long};
-use crate::error::{Error, Result};
 
 pub const FOLDER: &str = "minio/kept/";
 

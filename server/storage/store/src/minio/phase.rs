@@ -2,11 +2,11 @@
 //! change it from `Serving`, so only one of them can succeed.
 
 use basalt_engine::seam::Clock;
+use basalt_sets::error::{Error, Result};
 use futures_util::future::LocalBoxFuture;
 use serde::{Deserialize, Serialize};
 
 use super::{Minio, from_json};
-use crate::error::{Error, Result};
 
 const NAME: &str = "minio/takeover";
 

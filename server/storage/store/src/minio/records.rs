@@ -7,24 +7,24 @@ use basalt_engine::record::{
 };
 use basalt_engine::units::{OperationId, VersionId};
 use basalt_minio::{ChecksumKind, Encoding, Keys, RESTORE_HEADER, Restore, Sse, Version};
-use bytes::Bytes;
-
-use super::derived_id;
-use crate::api::{Algorithm, Checksum, Metadata, RestoreStatus, StorageClass, Tags};
-use crate::encryption::KEY_ARN;
-use crate::encryption::envelope::Encryption;
-use crate::error::{Error, Result};
-use crate::format::metadata::{
+use basalt_sets::api::{Algorithm, Checksum, Metadata, RestoreStatus, StorageClass, Tags};
+use basalt_sets::encryption::KEY_ARN;
+use basalt_sets::encryption::envelope::Encryption;
+use basalt_sets::error::{Error, Result};
+use basalt_sets::format::metadata::{
     PAIR_OVERHEAD_BYTES, PAIRS_BYTES_MAX, encode_checksums, encode_metadata, with_hold,
     with_missing_headers, with_source_parts,
 };
-use crate::format::minio_stub::MinioStub;
-use crate::format::parts::{self, PartEntry};
-use crate::format::replication_status::VersionReplication;
-use crate::register::records::blank;
-use crate::rules::NS_PER_MS;
-use crate::rules::replication::{ReplicatedChange, Rules, TargetId, Targets};
-use crate::version::VersionName;
+use basalt_sets::format::minio_stub::MinioStub;
+use basalt_sets::format::parts::{self, PartEntry};
+use basalt_sets::format::replication_status::VersionReplication;
+use basalt_sets::register::records::blank;
+use basalt_sets::rules::NS_PER_MS;
+use basalt_sets::rules::replication::{ReplicatedChange, Rules, TargetId, Targets};
+use basalt_sets::version::VersionName;
+use bytes::Bytes;
+
+use super::derived_id;
 
 /// Room that a stub leaves for its bucket's name, the wrapped object key and a later tier stub.
 const STUB_RESERVE_BYTES: usize = 320;

@@ -10,10 +10,10 @@ use basalt_engine::record::{COPY_BYTES_MAX, SMALL_SHARD_BYTES_MAX};
 use basalt_engine::runtime::files::TAKEOVER_SPARE_PERCENT;
 use basalt_engine::units::{BLOCK_BYTES, BlockCount};
 use basalt_minio::{Object, Version};
+use basalt_sets::sets::ClassParity;
 use serde::{Deserialize, Serialize};
 
 use super::records;
-use crate::sets::ClassParity;
 
 /// Segments have 2, 4, … or 64 MiB.
 const SEGMENT_SIZES: usize = 6;

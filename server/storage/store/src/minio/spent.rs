@@ -7,11 +7,11 @@
 use std::cmp::Reverse;
 
 use basalt_minio::After;
+use basalt_sets::error::Result;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{Minio, from_json};
-use crate::error::Result;
 
 const FOLDER: &str = "minio/spent/";
 /// A range with fewer keys is not stored.

@@ -5,13 +5,13 @@ use basalt_engine::record::Record;
 use basalt_engine::units::{Incarnation, Key, Keyspace, SetIndex};
 use basalt_engine::usage::Usage;
 use basalt_minio::Version;
+use basalt_sets::api::Condition;
+use basalt_sets::error::Result;
+use basalt_sets::format::set_keys::MINIO_USAGE;
+use basalt_sets::register::range::Range;
+use basalt_sets::register::write::Write;
 
 use super::{Minio, from_json, to_json};
-use crate::api::Condition;
-use crate::error::Result;
-use crate::format::set_keys::MINIO_USAGE;
-use crate::register::range::Range;
-use crate::register::write::Write;
 
 /// The usage of one key's versions, newest first.
 pub fn usage_of(versions: &[Version]) -> Usage {

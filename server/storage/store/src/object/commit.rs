@@ -6,17 +6,17 @@ use basalt_engine::record::{Fields, Record};
 use basalt_engine::seam::Random;
 use basalt_engine::units::{Keyspace, OperationId, SetIndex};
 use basalt_net::reader::Head;
+use basalt_sets::api::StorageClass;
+use basalt_sets::error::{Error, Result};
+use basalt_sets::format::upload::upload_key;
+use basalt_sets::payload::layout::Content;
+use basalt_sets::register::part_groups::adopt;
+use basalt_sets::register::write::Write;
+use basalt_sets::staging::restage::FromDrives;
+use basalt_sets::staging::stage::{BytesSource, stage};
 
 use super::Objects;
 use super::routed::RoutedKey;
-use crate::api::StorageClass;
-use crate::error::{Error, Result};
-use crate::format::upload::upload_key;
-use crate::payload::layout::Content;
-use crate::register::part_groups::adopt;
-use crate::register::write::Write;
-use crate::staging::restage::FromDrives;
-use crate::staging::stage::{BytesSource, stage};
 
 impl Objects {
     /// Decides the record of an object or part, whose key was routed to `set`.

@@ -7,17 +7,17 @@
 use basalt_engine::record::{Fields, Kind, Record, RecordExtension};
 use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::{Key, Keyspace, OperationId};
+use basalt_sets::api::bucket_config::DefaultEncryption;
+use basalt_sets::api::{Bucket, ObjectInfo, Put, Versioning, Written};
+use basalt_sets::encryption::envelope::Envelope;
+use basalt_sets::error::{Error, Result};
+use basalt_sets::format::envelope::enveloped;
+use basalt_sets::format::metadata::{check_length, encode_metadata};
+use basalt_sets::register::write::Write;
 use futures_util::future::LocalBoxFuture;
 
 use super::Objects;
 use super::routed::WritableKey;
-use crate::api::bucket_config::DefaultEncryption;
-use crate::api::{Bucket, ObjectInfo, Put, Versioning, Written};
-use crate::encryption::envelope::Envelope;
-use crate::error::{Error, Result};
-use crate::format::envelope::enveloped;
-use crate::format::metadata::{check_length, encode_metadata};
-use crate::register::write::Write;
 
 /// The outcome of [`Objects::copy_in_place`].
 #[derive(Debug)]

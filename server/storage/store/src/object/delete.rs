@@ -8,23 +8,23 @@ use std::rc::Rc;
 use basalt_engine::record::{Kind, Lineage};
 use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::{Key, Keyspace, OperationId};
+use basalt_sets::api::{Bucket, Condition, Deleted, Deletion, Versioning};
+use basalt_sets::error::{Error, Result};
+use basalt_sets::format::replication_status::VersionReplication;
+use basalt_sets::register::head::KeyRead;
+use basalt_sets::register::noncurrent::{Version, keeps_versions};
+use basalt_sets::register::records::blank;
+use basalt_sets::register::write::Write;
+use basalt_sets::rules::lifecycle::VersionPosition;
+use basalt_sets::rules::replication::Rules;
+use basalt_sets::version::{Removal, VersionName, VersionSelector, has_external_ids};
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, join_all};
 
 use super::Objects;
 use super::extension::{by_confirmed_time, check_removal};
 use super::routed::WritableKey;
-use crate::api::{Bucket, Condition, Deleted, Deletion, Versioning};
-use crate::error::{Error, Result};
-use crate::format::replication_status::VersionReplication;
-use crate::register::head::KeyRead;
-use crate::register::noncurrent::{Version, keeps_versions};
-use crate::register::records::blank;
-use crate::register::write::Write;
 use crate::replication_queue::tasks::{DeleteOrigin, PendingRemoval, QueuedRemoval};
-use crate::rules::lifecycle::VersionPosition;
-use crate::rules::replication::Rules;
-use crate::version::{Removal, VersionName, VersionSelector, has_external_ids};
 
 /// Keys of one DeleteObjects that are worked on at the same time.
 const DELETES_IN_FLIGHT: usize = 64;

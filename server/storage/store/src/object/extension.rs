@@ -13,22 +13,22 @@ use basalt_engine::record::{
 };
 use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::{Key, Keyspace, OperationId, SetIndex};
+use basalt_sets::api::Versioning;
+use basalt_sets::error::{Error, Result};
+use basalt_sets::format::metadata::with_hold;
+use basalt_sets::format::replication_status::VersionReplication;
+use basalt_sets::register::noncurrent::Version;
+use basalt_sets::register::records::name_of;
+use basalt_sets::register::write::Write;
+use basalt_sets::rules::merge::Attribute;
+use basalt_sets::sets::Feature;
+use basalt_sets::version::VersionName;
 use bytes::Bytes;
 
 use super::Objects;
 use super::routed::WritableKey;
 use super::update::ATTEMPTS;
-use crate::api::Versioning;
-use crate::error::{Error, Result};
-use crate::format::metadata::with_hold;
-use crate::format::replication_status::VersionReplication;
-use crate::register::noncurrent::Version;
-use crate::register::records::name_of;
-use crate::register::write::Write;
 use crate::replication_queue::mark_change_pending;
-use crate::rules::merge::Attribute;
-use crate::sets::Feature;
-use crate::version::VersionName;
 
 const NEEDS_AN_ID: Error = Error::InvalidAnnex(
     "retention, legal hold and explicit version ids require versioning to be enabled",

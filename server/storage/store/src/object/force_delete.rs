@@ -4,12 +4,12 @@
 //! versions and can be repeated, so its error never says that nothing has changed.
 //! Versions that the caller's `may_remove` refuses are kept.
 
+use basalt_sets::api::{Condition, Deletion, ListVersions, ListedVersion};
+use basalt_sets::error::{Error, Result};
 use bytes::Bytes;
 
 use super::Objects;
 use super::delete::OnDeleted;
-use crate::api::{Condition, Deletion, ListVersions, ListedVersion};
-use crate::error::{Error, Result};
 
 /// Versions that are listed, and then removed, at once.
 const PAGE: u32 = 1000;

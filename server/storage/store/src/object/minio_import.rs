@@ -14,20 +14,20 @@ use basalt_engine::seam::Random;
 use basalt_engine::units::{Key, Keyspace, OperationId};
 use basalt_minio::{Object, Version};
 use basalt_net::wire::message::VERSION_MINIO_ORDER;
+use basalt_sets::api::{Bucket, Versioning};
+use basalt_sets::error::{Error, Result};
+use basalt_sets::format::replication_status::VersionReplication;
+use basalt_sets::register::head::KeyRead;
+use basalt_sets::register::noncurrent::lineage_after;
+use basalt_sets::register::write::Write;
+use basalt_sets::sets::Feature;
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
 use super::Objects;
 use super::routed::{RoutedKey, WritableKey};
-use crate::api::{Bucket, Versioning};
-use crate::error::{Error, Result};
-use crate::format::replication_status::VersionReplication;
 use crate::minio::kept::Finding;
 use crate::minio::{awaits_import, records};
-use crate::register::head::KeyRead;
-use crate::register::noncurrent::lineage_after;
-use crate::register::write::Write;
-use crate::sets::Feature;
 
 /// Failed proposals that an import tolerates, beyond one for each version.
 const RACES_MAX: usize = 64;

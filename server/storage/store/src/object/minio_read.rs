@@ -8,22 +8,22 @@ use std::ops::Range;
 use basalt_engine::record::{Fields, Record};
 use basalt_engine::units::{Key, VersionId};
 use basalt_minio::Version;
+use basalt_sets::encryption::RequestedEncryption;
+use basalt_sets::error::{Error, Result};
+use basalt_sets::format::minio_stub::{Descriptor, MinioStub};
+use basalt_sets::format::tier_stub::Stub;
+use basalt_sets::payload::body::ObjectBody;
+use basalt_sets::payload::minio::{MinioBody, StoredBytes};
+use basalt_sets::register::bucket_record::CachedBucket;
+use basalt_sets::rules::NS_PER_MS;
+use basalt_sets::version::VersionName;
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
 use super::Objects;
 use super::get::{DataLocation, Object};
 use crate::Span;
-use crate::encryption::RequestedEncryption;
-use crate::error::{Error, Result};
-use crate::format::minio_stub::{Descriptor, MinioStub};
-use crate::format::tier_stub::Stub;
 use crate::minio::{awaits_import, records};
-use crate::payload::body::ObjectBody;
-use crate::payload::minio::{MinioBody, StoredBytes};
-use crate::register::bucket_record::CachedBucket;
-use crate::rules::NS_PER_MS;
-use crate::version::VersionName;
 
 /// What a lookup has found out about a version in MinIO's encoding.
 #[derive(Clone)]

@@ -8,30 +8,30 @@ use basalt_engine::record::{
 };
 use basalt_engine::seam::{Clock, Moment, Random};
 use basalt_engine::units::{Incarnation, Key, Keyspace, OperationId, Slot, VersionId};
+use basalt_sets::api::bucket_config::DefaultEncryption;
+use basalt_sets::api::{Bucket, Condition, Put, Source, Versioning, Written};
+use basalt_sets::encryption::envelope::ObjectKey;
+use basalt_sets::error::Result;
+use basalt_sets::format::envelope::enveloped;
+use basalt_sets::format::metadata::{check_length, encode_metadata, stored_checksums};
+use basalt_sets::payload::layout::Content;
+use basalt_sets::placement::KeyLocation;
+use basalt_sets::preview::{Expected, Preview};
+use basalt_sets::register::head::KeyRead;
+use basalt_sets::register::records::own_id;
+use basalt_sets::register::write::Write;
+use basalt_sets::rules::replication::Rules;
+use basalt_sets::sets::Feature;
+use basalt_sets::staging::stage::Staged;
+use basalt_sets::version::{VersionName, VersionSelector};
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, OptionFuture, join};
 
 use super::Objects;
 use super::extension::check_extension;
 use super::routed::{RoutedKey, WritableKey};
-use crate::api::bucket_config::DefaultEncryption;
-use crate::api::{Bucket, Condition, Put, Source, Versioning, Written};
 use crate::bucket::quota::{QuotaReservation, replaced_bytes};
-use crate::encryption::envelope::ObjectKey;
-use crate::error::Result;
-use crate::format::envelope::enveloped;
-use crate::format::metadata::{check_length, encode_metadata, stored_checksums};
-use crate::payload::layout::Content;
-use crate::placement::KeyLocation;
-use crate::preview::{Expected, Preview};
-use crate::register::head::KeyRead;
-use crate::register::records::own_id;
-use crate::register::write::Write;
 use crate::replication_queue::{ReplicaOrigin, mark_new_pending};
-use crate::rules::replication::Rules;
-use crate::sets::Feature;
-use crate::staging::stage::Staged;
-use crate::version::{VersionName, VersionSelector};
 
 /// A larger PUT always asks all drives whether they are online: encoding it again would cost more.
 const SHORT_READ_BYTES_MAX: u64 = 1 << 20;

@@ -10,24 +10,26 @@ use basalt_engine::record::{
 };
 use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::{Key, Keyspace, OperationId, SetIndex, Slot};
+use basalt_sets::api::{Condition, Deleted, Deletion, Put, Source, Written};
+use basalt_sets::error::{Error, Result};
+use basalt_sets::format::metadata::{decode_metadata, with_hold, with_tags};
+use basalt_sets::format::replication_status::VersionReplication;
+use basalt_sets::register::head::KeyRead;
+use basalt_sets::register::records::{blank, name_of};
+use basalt_sets::register::write::Write;
+use basalt_sets::rules::merge::{
+    Attributes, DeletedState, Merged, ReplicaUpdate, Stamps, shortens,
+};
+use basalt_sets::rules::replication::{Rules, TargetId};
+use basalt_sets::version::{Removal, VersionName, VersionSelector, has_external_ids};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
 use super::Objects;
 use super::put::PutPurpose;
 use super::routed::WritableKey;
-use crate::api::{Condition, Deleted, Deletion, Put, Source, Written};
-use crate::error::{Error, Result};
-use crate::format::metadata::{decode_metadata, with_hold, with_tags};
-use crate::format::replication_status::VersionReplication;
-use crate::register::head::KeyRead;
-use crate::register::records::{blank, name_of};
-use crate::register::write::Write;
 use crate::replication_queue::tasks::DeleteOrigin;
 use crate::replication_queue::{ReplicaOrigin, mark_change_pending};
-use crate::rules::merge::{Attributes, DeletedState, Merged, ReplicaUpdate, Stamps, shortens};
-use crate::rules::replication::{Rules, TargetId};
-use crate::version::{Removal, VersionName, VersionSelector, has_external_ids};
 
 /// How many races against other writers of the key may be lost before the request fails.
 const RACES_MAX: u32 = 64;

@@ -8,20 +8,20 @@ use std::ops::Deref;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::Fields;
 use basalt_engine::units::{Key, Keyspace, OperationId};
+use basalt_sets::api::{Bucket, Condition, Versioning};
+use basalt_sets::error::{Error, Result};
+use basalt_sets::handle::KeyScope;
+use basalt_sets::payload::PayloadIo;
+use basalt_sets::placement::KeyLocation;
+use basalt_sets::register::Registers;
+use basalt_sets::register::head::KeyRead;
+use basalt_sets::sets::ErasureSets;
+use basalt_sets::staging::Stager;
+use basalt_sets::version::VersionName;
 use futures_util::future::LocalBoxFuture;
 
 use super::Objects;
-use crate::api::{Bucket, Condition, Versioning};
-use crate::error::{Error, Result};
-use crate::handle::KeyScope;
-use crate::payload::PayloadIo;
-use crate::placement::KeyLocation;
-use crate::register::Registers;
-use crate::register::head::KeyRead;
 use crate::replication_queue::ReplicationQueue;
-use crate::sets::ErasureSets;
-use crate::staging::Stager;
-use crate::version::VersionName;
 
 /// How often a client's request is retried because the key's partition has moved.
 const MOVES_MAX: usize = 4;

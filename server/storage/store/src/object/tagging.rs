@@ -4,18 +4,18 @@
 use basalt_engine::record::Fields;
 use basalt_engine::seam::Clock;
 use basalt_engine::units::{Key, Keyspace};
+use basalt_sets::api::{Tags, Versioning};
+use basalt_sets::error::Result;
+use basalt_sets::format::metadata::with_tags;
+use basalt_sets::format::replication_status::VersionReplication;
+use basalt_sets::rules::merge::Attribute;
+use basalt_sets::version::VersionName;
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
 use super::Objects;
 use super::routed::WritableKey;
-use crate::api::{Tags, Versioning};
-use crate::error::Result;
-use crate::format::metadata::with_tags;
-use crate::format::replication_status::VersionReplication;
 use crate::replication_queue::mark_change_pending;
-use crate::rules::merge::Attribute;
-use crate::version::VersionName;
 
 impl Objects {
     /// Replaces all tags of the current object or the given version. Returns the version's name if

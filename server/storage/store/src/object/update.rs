@@ -8,19 +8,19 @@ use basalt_engine::request::SmallShard;
 use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::{Key, OperationId};
 use basalt_net::effect::Effect;
+use basalt_sets::api::StorageClass;
+use basalt_sets::error::{Error, Result};
+use basalt_sets::format::replication_status::VersionReplication;
+use basalt_sets::payload::layout::{self, Content};
+use basalt_sets::register::head::KeyRead;
+use basalt_sets::register::noncurrent::Version;
+use basalt_sets::register::order::Descending;
+use basalt_sets::register::write::Write;
+use basalt_sets::sets::query::STEP_DEADLINE;
+use basalt_sets::version::VersionName;
 use bytes::Bytes;
 
 use super::routed::WritableKey;
-use crate::api::StorageClass;
-use crate::error::{Error, Result};
-use crate::format::replication_status::VersionReplication;
-use crate::payload::layout::{self, Content};
-use crate::register::head::KeyRead;
-use crate::register::noncurrent::Version;
-use crate::register::order::Descending;
-use crate::register::write::Write;
-use crate::sets::query::STEP_DEADLINE;
-use crate::version::VersionName;
 
 /// How often a change is retried because another write came in between.
 pub const ATTEMPTS: u32 = 64;

@@ -8,9 +8,9 @@
 use basalt_engine::request::{Certificate, Digest, Reply, Request};
 use basalt_engine::seam::Random;
 use basalt_engine::units::{Ballot, DriveIndex, Key, SetIndex};
+use basalt_sets::error::Result;
 
 use super::Repair;
-use crate::error::Result;
 
 impl Repair {
     /// Sees to a key in which nothing can be decided because its bucket is closing or gone. A closing

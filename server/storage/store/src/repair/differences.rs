@@ -14,12 +14,12 @@ use std::time::Duration;
 use basalt_engine::request::{Digest, RangeHash, Reply, Request, ScanEntry};
 use basalt_engine::seam::Clock;
 use basalt_engine::units::{DriveIndex, Key, SetIndex, Slot};
+use basalt_sets::error::{Error, Result};
+use basalt_sets::payload::heal::IN_FLIGHT;
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream::{self, StreamExt};
 
 use super::Repair;
-use crate::error::{Error, Result};
-use crate::payload::heal::IN_FLIGHT;
 
 /// Keys of a range where nothing differed lately, and of one where something did.
 const RANGE_KEYS: u32 = 512;

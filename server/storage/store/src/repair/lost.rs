@@ -3,7 +3,7 @@
 //! An unreadable payload is not necessarily lost. A shard that fails verification may read
 //! correctly again after a transient controller, cable or memory fault. A version therefore counts
 //! as lost only if too few drives hold any shard of it, and this has lasted for hours
-//! ([`Deployment::lost_after`](crate::object::store::Deployment)). Until then its key returns 503
+//! ([`Deployment::lost_after`](crate::Deployment)). Until then its key returns 503
 //! and accepts writes.
 //!
 //! An unreadable record that may have been chosen blocks every write. No other record can take its
@@ -35,15 +35,15 @@ use basalt_net::loss::{
     self, LossVerdict, NewestRecord, ShardCensus, SuspectedLoss, found_record, lost_record,
 };
 use basalt_net::reader::{Head, QuorumRead};
+use basalt_sets::api::StorageClass;
+use basalt_sets::error::{Error, Result};
+use basalt_sets::format::tier_stub::{restore_of, set_restore};
+use basalt_sets::sets::query::STEP_DEADLINE;
+use basalt_sets::shared_memory::{Charge, SharedMemory};
+use basalt_sets::version::{VersionSelector, archived_in};
 use futures_util::future::LocalBoxFuture;
 
 use super::Repair;
-use crate::api::StorageClass;
-use crate::error::{Error, Result};
-use crate::format::tier_stub::{restore_of, set_restore};
-use crate::sets::query::STEP_DEADLINE;
-use crate::shared_memory::{Charge, SharedMemory};
-use crate::version::{VersionSelector, archived_in};
 
 /// How long a version must be unreachable, with all drives responding, before it counts as lost.
 pub const LOST_AFTER: Duration = Duration::from_secs(6 * 3600);
@@ -386,7 +386,7 @@ mod tests {
     use basalt_engine::units::{Incarnation, Keyspace};
 
     use super::*;
-    use crate::register::records::blank;
+    use basalt_sets::register::records::blank;
 
     #[test]
     fn decided_records_leave_room_for_those_that_block_healing() {

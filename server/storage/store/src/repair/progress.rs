@@ -1,14 +1,14 @@
 //! The progress of a set's daily comparison and relocation sweeps, as system keys on that set.
 
 use basalt_engine::units::{DriveIndex, Incarnation, Key, Keyspace, PayloadId, SetIndex};
+use basalt_sets::api::Condition;
+use basalt_sets::error::Result;
+use basalt_sets::format::set_keys::{COMPARISON, SWEEP_POSITIONS};
+use basalt_sets::register::write::Write;
 use bytes::{Buf, Bytes};
 
 use super::Repair;
 use crate::StoredPass;
-use crate::api::Condition;
-use crate::error::Result;
-use crate::format::set_keys::{COMPARISON, SWEEP_POSITIONS};
-use crate::register::write::Write;
 
 pub fn comparison_key() -> Key {
     Key::new(Keyspace::System, Incarnation::default(), COMPARISON.as_bytes())

@@ -6,7 +6,7 @@
 //! takes several rounds to all drives.
 //!
 //! Each learner has its own comparison, and votes by its result alone. The comparisons share their decodes
-//! ([`crate::payload::delegation`]): the first to reach a key gives it to the other learners too.
+//! ([`basalt_sets::payload::delegation`]): the first to reach a key gives it to the other learners too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,15 +18,15 @@ use basalt_engine::seam::Clock;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, SetIndex, Slot};
 use basalt_net::proposer::copy_for;
+use basalt_sets::error::{Error, Result};
+use basalt_sets::payload::admission::Admission;
+use basalt_sets::sets::query::STEP_DEADLINE;
 use futures_util::future::{LocalBoxFuture, join_all};
 use futures_util::stream::{self, StreamExt};
 
 use super::Repair;
 use super::differences::{Differences, DriveKeyStates, rest_of};
 use super::settle::{HealingLimits, LARGE_BYTES, SettleOutcome};
-use crate::error::{Error, Result};
-use crate::payload::admission::Admission;
-use crate::sets::query::STEP_DEADLINE;
 
 /// Records that are handed on at the same time, at least: they are small, and share the flushes of the new drive.
 const RECORDS_IN_FLIGHT: usize = 64;
@@ -316,9 +316,9 @@ mod tests {
     use basalt_engine::units::Keyspace;
 
     use super::*;
-    use crate::api::{Condition, Put, StorageClass};
-    use crate::staging::stage::BytesSource;
     use crate::testing::{TestStore, WALL_START_MS};
+    use basalt_sets::api::{Condition, Put, StorageClass};
+    use basalt_sets::staging::stage::BytesSource;
 
     #[test]
     fn a_learner_stops_waiting_for_a_key_only_once_it_holds_a_later_write() {

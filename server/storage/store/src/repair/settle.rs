@@ -15,13 +15,13 @@ use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex, Slot};
 use basalt_net::proposer::copy_for;
 use basalt_net::redundancy::has_spare_shard;
+use basalt_sets::error::{Error, Result};
+use basalt_sets::format::upload::{State, Upload, object_key, upload_key};
+use basalt_sets::payload::heal::IN_FLIGHT;
+use basalt_sets::version::{archived_in, may_have_archives};
 use futures_util::future::LocalBoxFuture;
 
 use super::Repair;
-use crate::error::{Error, Result};
-use crate::format::upload::{State, Upload, object_key, upload_key};
-use crate::payload::heal::IN_FLIGHT;
-use crate::version::{archived_in, may_have_archives};
 
 /// Orphans that one request asks for.
 const ORPHANS_PAGE: u32 = 256;

@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::units::{Incarnation, Key, Keyspace, SetIndex, Slot};
+use basalt_sets::error::{Error, Result};
 use futures_util::future::LocalBoxFuture;
 
 use super::Repair;
-use crate::error::{Error, Result};
 
 const PAGE_KEYS: u32 = 1024;
 

@@ -1,11 +1,11 @@
 //! Requests and file removal for tests of a takeover from MinIO.
 
 use basalt_minio::testing::MemoryFiles;
+use basalt_sets::wrapping::WrappingKeys;
 use bytes::{Bytes, BytesMut};
 use futures_util::future::LocalBoxFuture;
 
 use crate::minio::Removal;
-use crate::wrapping::WrappingKeys;
 use crate::{
     Body, BytesSource, CustomerKey, List, ListVersions, Listed, ListedVersion, ObjectInfo, Put,
     RequestedEncryption, Result, Span, Store, VersionName, Versioning, Written,

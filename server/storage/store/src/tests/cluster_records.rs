@@ -5,15 +5,15 @@ mod interrupted;
 
 use std::time::Duration;
 
-use crate::BucketSetting;
 use basalt_engine::seam::Clock;
 use basalt_engine::units::{DriveIndex, Incarnation, Key, Keyspace, SetIndex};
+use basalt_sets::register::cluster::copy::states;
+use basalt_sets::register::cluster::sync::DELETION_KEPT_MS;
+use basalt_sets::register::cluster::{Consistency, SyncCounts, SyncState};
 use bytes::Bytes;
 use futures_util::future::{join, join_all};
 
-use crate::register::cluster::copy::states;
-use crate::register::cluster::sync::DELETION_KEPT_MS;
-use crate::register::cluster::{Consistency, SyncCounts, SyncState};
+use crate::BucketSetting;
 use crate::testing::{DRIVES, TestStore};
 use crate::{Error, Result, Store, Versioning};
 

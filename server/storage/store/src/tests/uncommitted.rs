@@ -8,12 +8,12 @@ use basalt_engine::request::Orphan;
 use basalt_engine::seam::Clock;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{Key, Keyspace, OperationId, VersionId};
+use basalt_sets::api::{Condition, StorageClass};
+use basalt_sets::register::write::Write;
+use basalt_sets::staging::stage::{self, BytesSource};
 use bytes::Bytes;
 
-use crate::api::{Condition, StorageClass};
 use crate::membership::fence::MapRenewal;
-use crate::register::write::Write;
-use crate::staging::stage::{self, BytesSource};
 use crate::testing::TestStore;
 use crate::{Error, Result};
 

@@ -1,12 +1,12 @@
 //! Requests that wait for a feature level.
 
+use std::time::Duration;
+
 use basalt_engine::level::FeatureLevel;
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::units::{DriveIndex, SetIndex};
+use basalt_sets::sets::upgrade::{PAUSES, WAIT_MAX};
 
-use std::time::Duration;
-
-use crate::sets::upgrade::{PAUSES, WAIT_MAX};
 use crate::testing::{TestStore, WALL_START_MS};
 use crate::{Error, Feature, Result};
 

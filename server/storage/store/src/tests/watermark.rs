@@ -2,9 +2,9 @@
 
 use basalt_engine::request::Reply;
 use basalt_engine::units::{DriveIndex, SetIndex};
+use basalt_sets::watermark::Watermark;
 
 use crate::testing::{TestStore, WALL_START_MS};
-use crate::watermark::Watermark;
 
 /// Whether background work may delete when each drive has these values of drive 0's watermark, or is offline.
 fn may_delete(values: [Option<u32>; 4]) -> bool {

@@ -9,22 +9,22 @@ use basalt_engine::record::{
 };
 use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::{OperationId, VersionId};
+use basalt_sets::api::{Checksum, CompletionClaims, PartName, StorageClass};
+use basalt_sets::error::{Error, Result};
+use basalt_sets::format::envelope::enveloped;
+use basalt_sets::format::manifest;
+use basalt_sets::format::metadata::{decode_checksums, encode_checksums_and_parts};
+use basalt_sets::format::upload::Upload;
+use basalt_sets::payload::body::refuse_lost;
+use basalt_sets::payload::layout::Content;
+use basalt_sets::register::part_groups;
+use basalt_sets::register::range::Range;
+use basalt_sets::staging::stage;
 use bytes::Bytes;
 
 use super::attributes::{MultipartAttributes, Part};
 use super::{UploadLocation, Uploads};
-use crate::api::{Checksum, CompletionClaims, PartName, StorageClass};
-use crate::error::{Error, Result};
-use crate::format::envelope::enveloped;
-use crate::format::manifest;
-use crate::format::metadata::{decode_checksums, encode_checksums_and_parts};
-use crate::format::upload::Upload;
-use crate::payload::body::refuse_lost;
-use crate::payload::layout::Content;
-use crate::register::part_groups;
-use crate::register::range::Range;
 use crate::replication_queue::note_completed;
-use crate::staging::stage;
 
 /// The result of assembling an upload's parts.
 #[derive(Clone, Copy)]

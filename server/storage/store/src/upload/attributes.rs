@@ -2,15 +2,15 @@
 //! completion request.
 
 use basalt_engine::record::{Etag, Record};
+use basalt_sets::api::{Algorithm, Checksum, CompletionClaims, UploadChecksum};
+use basalt_sets::error::{Error, Result, SourceError};
+use basalt_sets::format::metadata::{decode_checksums, encode_checksums};
+use basalt_sets::format::parts::{self, PartEntry};
+use basalt_sets::format::upload::Upload;
 use bytes::Bytes;
 use md5::{Digest, Md5};
 
 use super::checksums;
-use crate::api::{Algorithm, Checksum, CompletionClaims, UploadChecksum};
-use crate::error::{Error, Result, SourceError};
-use crate::format::metadata::{decode_checksums, encode_checksums};
-use crate::format::parts::{self, PartEntry};
-use crate::format::upload::Upload;
 
 /// A part as described by its record.
 pub(super) struct Part {

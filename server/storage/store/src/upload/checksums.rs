@@ -5,14 +5,14 @@
 //! Combining follows zlib's `crc32_combine`: the CRC of a concatenation is the first CRC multiplied
 //! by x^(8 n), n the length of the second in bytes, plus the second, modulo the polynomial.
 
+use basalt_sets::api::{Algorithm, Checksum, UploadChecksum};
 use crc_fast::CrcAlgorithm;
 use md5::Md5;
 use sha1::Sha1;
 use sha2::{Digest, Sha256, Sha512};
+
 use xxhash_rust::xxh3::Xxh3Default;
 use xxhash_rust::xxh64::Xxh64;
-
-use crate::api::{Algorithm, Checksum, UploadChecksum};
 
 /// Computes one checksum over bytes as they pass.
 pub enum Hasher {
@@ -157,7 +157,7 @@ impl Field {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::BodyDigests;
+    use basalt_sets::api::BodyDigests;
 
     #[test]
     fn each_algorithm_yields_its_published_check_value() {

@@ -9,24 +9,24 @@ use basalt_engine::request::Certificate;
 use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::{OperationId, Slot, VersionId};
 use basalt_net::effect::{Effect, Intent};
+use basalt_sets::api::{CompletionClaims, Condition, PartName, Versioning, Written};
+use basalt_sets::error::{Error, Result};
+use basalt_sets::format::envelope::envelope_of;
+use basalt_sets::format::metadata::{decode_checksums, decode_metadata};
+use basalt_sets::format::upload::{State, Upload};
+use basalt_sets::preview::Expected;
+use basalt_sets::register::head::KeyRead;
+use basalt_sets::register::slot::Winner;
+use basalt_sets::register::write::Write;
+use basalt_sets::version::{is_null, must_be_kept};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
 use super::assembly::Outcome;
 use super::{UploadLocation, Uploads, binding, bound_to};
-use crate::api::{CompletionClaims, Condition, PartName, Versioning, Written};
 use crate::bucket::quota::replaced_bytes;
-use crate::error::{Error, Result};
-use crate::format::envelope::envelope_of;
-use crate::format::metadata::{decode_checksums, decode_metadata};
-use crate::format::upload::{State, Upload};
 use crate::object::put::response_version;
 use crate::object::routed::WritableKey;
-use crate::preview::Expected;
-use crate::register::head::KeyRead;
-use crate::register::slot::Winner;
-use crate::register::write::Write;
-use crate::version::{is_null, must_be_kept};
 
 /// How many races against other writers of the object or the upload may be lost before the request fails.
 pub(super) const RACES_MAX: usize = 64;

@@ -4,15 +4,15 @@
 use basalt_engine::record::{Etag, Fields, Kind, PayloadForm, Record};
 use basalt_engine::seam::Clock;
 use basalt_engine::units::VersionId;
+use basalt_sets::api::{Condition, StorageClass};
+use basalt_sets::error::{Error, Result};
+use basalt_sets::format::upload::{State, Upload};
+use basalt_sets::register::records::blank;
+use basalt_sets::register::write::Write;
+use basalt_sets::staging::stage::Staged;
 use bytes::Bytes;
 
 use super::{UploadLocation, Uploads};
-use crate::api::{Condition, StorageClass};
-use crate::error::{Error, Result};
-use crate::format::upload::{State, Upload};
-use crate::register::records::blank;
-use crate::register::write::Write;
-use crate::staging::stage::Staged;
 
 impl Uploads {
     /// Creates the upload, unless it exists.

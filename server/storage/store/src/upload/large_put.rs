@@ -9,6 +9,11 @@ use std::pin::{Pin, pin};
 
 use basalt_engine::abort_guard::AbortGuard;
 use basalt_engine::record::RecordExtension;
+use basalt_sets::api::{BodyDigests, Checksum, NewUpload, PartName, Put, Source, Written};
+use basalt_sets::error::{Result, SourceError};
+use basalt_sets::preview::Preview;
+use basalt_sets::staging::hashing::BodyHash;
+use basalt_sets::staging::intake::stream_of;
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use futures_util::{Stream, StreamExt};
@@ -17,13 +22,8 @@ use super::Uploads;
 use super::assembly::Outcome;
 use super::multipart::PART_NUMBER_MAX;
 use super::multipart::PartOf;
-use crate::api::{BodyDigests, Checksum, NewUpload, PartName, Put, Source, Written};
-use crate::error::{Result, SourceError};
 use crate::object::put::PutPurpose;
-use crate::preview::Preview;
 use crate::replication_queue::ReplicaOrigin;
-use crate::staging::hashing::BodyHash;
-use crate::staging::intake::stream_of;
 
 /// The largest object that a single PUT creates, as in MinIO.
 pub const PUT_BYTES_MAX: u64 = 5 << 40;

@@ -9,21 +9,21 @@ use std::collections::VecDeque;
 use basalt_engine::record::Record;
 use basalt_engine::request::ListAfter;
 use basalt_engine::units::{Incarnation, Key, Keyspace, SetIndex};
+use basalt_sets::api::{
+    ListUploads, ListedPart, ListedUpload, OpenUpload, PartListing, UploadListing, UploadsFrom,
+};
+use basalt_sets::error::Result;
+use basalt_sets::format::metadata::decode_checksums;
+use basalt_sets::format::upload::{Upload, names_in, uploads_of};
+use basalt_sets::register::Registers;
+use basalt_sets::register::range::Range;
+use basalt_sets::register::skipped::SkippedItems;
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
 use super::{UploadLocation, Uploads, begun_ms, id_text, is_of_store, parse_id};
-use crate::api::{
-    ListUploads, ListedPart, ListedUpload, OpenUpload, PartListing, UploadListing, UploadsFrom,
-};
-use crate::error::Result;
-use crate::format::metadata::decode_checksums;
-use crate::format::upload::{Upload, names_in, uploads_of};
 use crate::list::merge::{Merge, Source};
 use crate::object::routed::retry_moved;
-use crate::register::Registers;
-use crate::register::range::Range;
-use crate::register::skipped::SkippedItems;
 
 impl Uploads {
     /// Uploads in the order of their keys, those to one key in the order in which they began.

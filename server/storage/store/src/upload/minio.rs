@@ -5,22 +5,22 @@
 use basalt_engine::record::Etag;
 use basalt_engine::units::Incarnation;
 use basalt_minio::{Decoder, Sse, StoredReader, Version};
+use basalt_sets::api::{
+    BodyDigests, Checksum, ListUploads, ListedPart, ListedUpload, PartName, Source, UploadChecksum,
+    UploadListing, UploadsFrom,
+};
+use basalt_sets::encryption::{RequestedEncryption, key_name_in};
+use basalt_sets::error::{Error, Result, SourceError};
+use basalt_sets::format::upload::{State, Upload};
+use basalt_sets::register::write::Write;
+use basalt_sets::rules::NS_PER_MS;
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::multipart::PartOf;
 use super::{UploadLocation, Uploads, id_text, new_id, parse_id};
-use crate::api::{
-    BodyDigests, Checksum, ListUploads, ListedPart, ListedUpload, PartName, Source, UploadChecksum,
-    UploadListing, UploadsFrom,
-};
-use crate::encryption::{RequestedEncryption, key_name_in};
-use crate::error::{Error, Result, SourceError};
-use crate::format::upload::{State, Upload};
 use crate::minio::{derived_id, records};
-use crate::register::write::Write;
-use crate::rules::NS_PER_MS;
 
 const PARTS_IN_FLIGHT: usize = 8;
 
@@ -245,7 +245,8 @@ struct PartBody {
 
 impl Source for PartBody {
     async fn next(&mut self) -> std::result::Result<Option<Bytes>, SourceError> {
-        let next = crate::payload::minio::next_decoded(&mut self.reader, &mut self.decoder).await;
+        let next =
+            basalt_sets::payload::minio::next_decoded(&mut self.reader, &mut self.decoder).await;
         next.map_err(|failure| {
             self.failure = Some(failure);
             SourceError::Incomplete

@@ -2,36 +2,37 @@
 //! set: open, then completing or gone, then completed. Each part is a register too, so parts are
 //! independent and the last writer of a part number wins.
 
-use std::collections::BTreeSet;
-
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 
 use basalt_engine::record::{Etag, Fields, Kind, Layout, PayloadForm, Record, RecordExtension};
 use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::{Key, OperationId, PayloadId, VersionId};
 use basalt_net::effect::Effect;
+use basalt_sets::api::bucket_config::DefaultEncryption;
+use basalt_sets::api::{Algorithm, Condition, NewUpload, Source, UploadInfo, Versioning, Written};
+use basalt_sets::encryption::envelope::{Envelope, ObjectKey};
+use basalt_sets::error::{Error, Result};
+use basalt_sets::format::envelope::enveloped;
+use basalt_sets::format::metadata::{
+    check_length, decode_metadata, encode_checksums, encode_metadata,
+};
+use basalt_sets::format::upload::{State, Upload};
+use basalt_sets::payload::layout::Content;
+use basalt_sets::register::head::KeyRead;
+use basalt_sets::register::part_groups;
+use basalt_sets::register::range::Range;
+use basalt_sets::register::write::Write;
+use basalt_sets::sets::Feature;
+use basalt_sets::staging::stage::Staged;
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, join_all};
 
 use super::completion::{RACES_MAX, leave_to_sweep};
 use super::{UploadLocation, Uploads, id_text, new_id};
-use crate::api::bucket_config::DefaultEncryption;
-use crate::api::{Algorithm, Condition, NewUpload, Source, UploadInfo, Versioning, Written};
 use crate::bucket::quota::{Allowance, QuotaReservation, replaced_bytes};
-use crate::encryption::envelope::{Envelope, ObjectKey};
-use crate::error::{Error, Result};
-use crate::format::envelope::enveloped;
-use crate::format::metadata::{check_length, decode_metadata, encode_checksums, encode_metadata};
-use crate::format::upload::{State, Upload};
 use crate::object::routed::retry_moved;
-use crate::payload::layout::Content;
-use crate::register::head::KeyRead;
-use crate::register::part_groups;
-use crate::register::range::Range;
-use crate::register::write::Write;
 use crate::replication_queue::upload_attributes;
-use crate::sets::Feature;
-use crate::staging::stage::Staged;
 
 /// S3's smallest part, the last one excepted.
 pub const PART_BYTES_MIN: u64 = 5 << 20;

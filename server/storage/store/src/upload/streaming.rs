@@ -14,19 +14,19 @@ use std::cell::RefCell;
 use basalt_engine::abort_guard::AbortGuard;
 use basalt_engine::record::{ObjectLockState, RecordExtension};
 use basalt_engine::seam::Spawn;
+use basalt_sets::api::{BodyDigests, Checksum, NewUpload, PartName, Put, Source, Written};
+use basalt_sets::encryption::envelope::Envelope;
+use basalt_sets::error::{Result, SourceError};
+use basalt_sets::format::metadata::stored_checksums;
+use basalt_sets::payload::admission::{Admission, Permit};
+use basalt_sets::staging::intake::{Intake, stream_of};
+use basalt_sets::staging::stage::BytesSource;
 use bytes::Bytes;
 use futures_util::future::join;
 
 use super::Uploads;
 use super::assembly::Outcome;
 use super::multipart::PartOf;
-use crate::api::{BodyDigests, Checksum, NewUpload, PartName, Put, Source, Written};
-use crate::encryption::envelope::Envelope;
-use crate::error::{Result, SourceError};
-use crate::format::metadata::stored_checksums;
-use crate::payload::admission::{Admission, Permit};
-use crate::staging::intake::{Intake, stream_of};
-use crate::staging::stage::BytesSource;
 
 /// What a body of unknown length holds in memory.
 pub const PIECE_BYTES: usize = 8 << 20;
@@ -229,8 +229,8 @@ mod tests {
     use super::*;
     use crate::Span;
     use crate::Store;
-    use crate::api::{Body, Condition, Deletion, ObjectInfo, StorageClass};
     use crate::testing::{TestStore, free_orphans, settle_all};
+    use basalt_sets::api::{Body, Condition, Deletion, ObjectInfo, StorageClass};
 
     /// Too long to be co-staged.
     const PIECE: usize = 20_000;

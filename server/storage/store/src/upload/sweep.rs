@@ -12,16 +12,16 @@ use basalt_engine::record::Record;
 use basalt_engine::request::ListAfter;
 use basalt_engine::seam::Clock;
 use basalt_engine::units::{DriveIndex, Incarnation, Key, Keyspace, SetIndex, Slot};
+use basalt_sets::error::{Error, Result};
+use basalt_sets::format::upload::{State, names_in};
+use basalt_sets::placement::KeyLocation;
+use basalt_sets::register::cluster::Consistency;
+use basalt_sets::register::head::KeyRead;
+use basalt_sets::register::range::Range;
+use basalt_sets::register::skipped::SkippedItems;
 use futures_util::future::LocalBoxFuture;
 
 use super::{UploadLocation, Uploads, is_of_store};
-use crate::error::{Error, Result};
-use crate::format::upload::{State, names_in};
-use crate::placement::KeyLocation;
-use crate::register::cluster::Consistency;
-use crate::register::head::KeyRead;
-use crate::register::range::Range;
-use crate::register::skipped::SkippedItems;
 
 /// What one sweep of a set did, in uploads.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]

@@ -6,8 +6,8 @@ use basalt_engine::Error;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::Clock;
 use basalt_engine::units::{BlockIndex, DriveIndex};
+use basalt_sets::api::Body;
 use basalt_store::Store;
-use basalt_store::api::Body;
 use bytes::Bytes;
 use futures_util::FutureExt;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use basalt_engine::seam::{Clock, Random};
 use basalt_engine::sim::{Latency, check_seeds, scaled};
-use basalt_store::api::{Body, Condition};
+use basalt_sets::api::{Body, Condition};
 use basalt_store::{Error, Span, Store};
 use bytes::Bytes;
 use futures_util::future::{join, join_all};

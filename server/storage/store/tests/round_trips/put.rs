@@ -9,9 +9,9 @@ use basalt_engine::seam::Clock;
 use basalt_engine::sim::SimRuntime;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{BlockIndex, DriveIndex};
+use basalt_sets::api::{BodyDigests, Checksum, NewUpload, Source};
+use basalt_sets::error::SourceError;
 use basalt_store::BytesSource;
-use basalt_store::api::{BodyDigests, Checksum, NewUpload, Source};
-use basalt_store::error::SourceError;
 use bytes::Bytes;
 use futures_util::future::join;
 

@@ -6,7 +6,7 @@ use basalt_engine::Error;
 use basalt_engine::read_copy::ReadCopyState;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::Clock;
-use basalt_store::api::{Body, Deletion};
+use basalt_sets::api::{Body, Deletion};
 use basalt_store::{Span, Store};
 use bytes::Bytes;
 

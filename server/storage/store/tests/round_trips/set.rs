@@ -15,7 +15,7 @@ use basalt_engine::sim::{Latency, SimDisk, SimRuntime, SimStorage, Simulation};
 use basalt_engine::units::{BlockCount, DeploymentId, DriveId, DriveIndex, Epoch, SetIndex};
 use basalt_net::mailbox::{Mailbox, Replies};
 use basalt_net::node::NodeIndex;
-use basalt_store::api::{Body, Condition, Put, Source, StorageClass};
+use basalt_sets::api::{Body, Condition, Put, Source, StorageClass};
 use basalt_store::{
     BytesSource, ClassParity, Deployment, Error, LOST_AFTER, ObjectBody, PART_BYTES_MIN, Store,
 };

@@ -13,7 +13,7 @@ use basalt_jobs::Jobs;
 use basalt_jobs::readability::{Readability, Reading, Subject};
 use basalt_s3::error::S3Error;
 use basalt_s3::protocol::target::Query;
-use basalt_store::version::VersionName;
+use basalt_sets::version::VersionName;
 use basalt_store::{Error, ListVersions, ListedVersion, Store, VersionsFrom};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use basalt_engine::units::{Incarnation, Key, Keyspace};
+use basalt_sets::format::upload::names_in;
 use basalt_store::Store;
-use basalt_store::format::upload::names_in;
 
 pub(super) struct Names {
     buckets: BTreeMap<Incarnation, String>,

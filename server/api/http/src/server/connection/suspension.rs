@@ -12,7 +12,7 @@ use std::time::Duration;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::Clock;
 use basalt_s3::limits::timeouts::{ConnectionWatchdog, Download};
-use basalt_store::payload::pace::{Pace, jitter};
+use basalt_sets::payload::pace::{Pace, jitter};
 use futures_util::future::LocalBoxFuture;
 use hyper::rt::{Read, ReadBufCursor, Write};
 

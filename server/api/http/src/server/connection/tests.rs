@@ -4,7 +4,7 @@ use std::time::Duration;
 use basalt_s3::limits::timeouts::ConnectionTimeouts;
 use basalt_s3::protocol::response::S3ResponseBody;
 use basalt_s3::testing::{Pipe, TestRuntime, settle};
-use basalt_store::payload::admission::Admission;
+use basalt_sets::payload::admission::Admission;
 use bytes::Bytes;
 
 use super::*;

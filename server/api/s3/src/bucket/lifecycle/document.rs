@@ -8,11 +8,11 @@ use std::str::FromStr;
 
 use basalt_encoding::date;
 use basalt_encoding::xml::Writer;
-use basalt_store::DAY_MS;
-use basalt_store::rules::lifecycle::{
+use basalt_sets::rules::lifecycle::{
     Expiration, Filter, FilterSyntax, NoncurrentExpiry, NoncurrentTransition, Rule, Rules,
     Transition, TransitionTime,
 };
+use basalt_store::DAY_MS;
 
 use crate::error::{Code, S3Error};
 use crate::protocol::request::check_key;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use basalt_encoding::admin::error::{AdminError, Reason};
 use basalt_engine::seam::Clock;
 use basalt_iam::identity::{Identities, IdentityUpdateError, Membership, RemoteTarget, Site};
-use basalt_store::rules::replication::{Rule, Rules, SITE_RULE_PREFIX, TargetId};
+use basalt_sets::rules::replication::{Rule, Rules, SITE_RULE_PREFIX, TargetId};
 use basalt_store::{Bucket, Feature, Store};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;

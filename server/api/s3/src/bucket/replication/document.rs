@@ -2,8 +2,8 @@
 //! users do not rely on a copy that is never made.
 
 use basalt_encoding::xml::Writer;
+use basalt_sets::rules::replication::{Rule, Rules, SITE_RULE_PREFIX, TargetId};
 use basalt_store::Tags;
-use basalt_store::rules::replication::{Rule, Rules, SITE_RULE_PREFIX, TargetId};
 
 use crate::error::{Code, S3Error};
 use crate::protocol::request::check_key;

@@ -6,7 +6,7 @@ use basalt_encoding::admin::error::{AdminError, Reason};
 use basalt_encoding::{date, duration};
 use basalt_engine::seam::{Clock, Random};
 use basalt_jobs::{Jobs, Resync, ResyncRequest, ResyncState};
-use basalt_store::rules::replication::{TargetId, uuid};
+use basalt_sets::rules::replication::{TargetId, uuid};
 use basalt_store::{Bucket, DAY_MS, Feature};
 use serde_json::{Value, json};
 

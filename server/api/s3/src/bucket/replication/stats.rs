@@ -8,7 +8,7 @@ use std::time::Duration;
 use basalt_engine::seam::Clock;
 use basalt_engine::units::SetIndex;
 use basalt_jobs::Jobs;
-use basalt_store::rules::replication::{Rules, TargetId};
+use basalt_sets::rules::replication::{Rules, TargetId};
 use basalt_store::{Bucket, Result};
 use futures_util::future::join_all;
 use serde_json::{Value, json};

@@ -1,6 +1,6 @@
 //! Finds the source of a copy, checks the request's conditions on it, and streams its data.
 
-use basalt_store::error::SourceError;
+use basalt_sets::error::SourceError;
 use basalt_store::{
     Algorithm, Body, BodyDigests, Checksum, Hasher, ObjectBody, ObjectInfo, Source, Span, Store,
 };

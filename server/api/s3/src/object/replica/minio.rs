@@ -3,9 +3,9 @@
 
 use basalt_encoding::date;
 use basalt_engine::record::{Etag, ExternalVersionId};
-use basalt_store::api::{ListVersions, ListedObject, ListedVersion};
-use basalt_store::format::replication_status::VersionReplication;
-use basalt_store::rules::replication::uuid;
+use basalt_sets::api::{ListVersions, ListedObject, ListedVersion};
+use basalt_sets::format::replication_status::VersionReplication;
+use basalt_sets::rules::replication::uuid;
 use basalt_store::{Algorithm, Error, UploadChecksum, VersionName};
 use http::HeaderMap;
 use md5::{Digest, Md5};

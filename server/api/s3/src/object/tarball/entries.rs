@@ -1,7 +1,7 @@
 //! Reads a tarball's entries and their content in sequence. Extension headers, such as long names,
 //! are merged into the entry that follows them.
 
-use basalt_store::error::SourceError;
+use basalt_sets::error::SourceError;
 use basalt_store::{Algorithm, BodyDigests, Checksum, Source};
 use bytes::{Bytes, BytesMut};
 

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use basalt_encoding::fuzz::run as run_target;
-use basalt_store::error::SourceError;
+use basalt_sets::error::SourceError;
 use basalt_store::{BodyDigests, Checksum, Source};
 use bytes::Bytes;
 

@@ -1,6 +1,6 @@
 //! Parses tar header blocks, and the pax records and GNU long names that extend them.
 
-use basalt_store::error::SourceError;
+use basalt_sets::error::SourceError;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use tar_core::{EntryType, PAX_GNU_SPARSE, PAX_PATH, PAX_SIZE, PaxExtensions};
 

@@ -1,7 +1,7 @@
 //! Decompresses S2 and Snappy streams, which Go programs use: a sequence of chunks, each with one
 //! block of up to 4 MiB.
 
-use basalt_store::error::SourceError;
+use basalt_sets::error::SourceError;
 use basalt_store::{Algorithm, Hasher};
 use bytes::{Buf, Bytes, BytesMut};
 

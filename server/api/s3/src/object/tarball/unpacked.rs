@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::Clock;
-use basalt_store::error::SourceError;
+use basalt_sets::error::SourceError;
 use basalt_store::{Algorithm, BodyDigests, Checksum, Hasher, Source};
 use bytes::{Buf, Bytes, BytesMut};
 use flate2::write::MultiGzDecoder;

@@ -9,7 +9,7 @@ use std::cell::RefCell;
 use basalt_encoding::hex::hex_into;
 use basalt_encoding::percent::{encode_into, hex_digit};
 use basalt_encoding::secret::Secret;
-use basalt_store::lru::Lru;
+use basalt_sets::lru::Lru;
 use hmac::{Hmac, KeyInit, Mac};
 use http::HeaderMap;
 use sha2::{Digest, Sha256};

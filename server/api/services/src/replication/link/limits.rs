@@ -11,8 +11,8 @@ use std::time::Duration;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Clock, Moment};
 use basalt_iam::identity::RemoteTarget;
-use basalt_store::payload::PayloadIo;
-use basalt_store::shared_memory::Account;
+use basalt_sets::payload::PayloadIo;
+use basalt_sets::shared_memory::Account;
 use bytes::Bytes;
 
 use super::WINDOW_MAX;

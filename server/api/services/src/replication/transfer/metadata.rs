@@ -10,7 +10,7 @@ use basalt_s3::protocol::lock::{HOLD, MODE, UNTIL, hold_name, mode_name};
 use basalt_s3::protocol::replication::{
     ETAG, MARKER, MODIFIED, STAMPS, STATE, STATUS, SourceState,
 };
-use basalt_store::version::is_uuid;
+use basalt_sets::version::is_uuid;
 use basalt_store::{DeletedState, ObjectInfo, PendingRemoval, Stamps};
 use basalt_transport::outbound::Response;
 use http::{Method, StatusCode};

@@ -7,8 +7,8 @@ use basalt_encoding::date;
 use basalt_s3::names::{DELETE_MARKER, VERSION_ID};
 use basalt_s3::protocol::attributes::unquoted;
 use basalt_s3::protocol::encryption;
+use basalt_sets::rules::NS_PER_MS;
 use basalt_store::ObjectInfo;
-use basalt_store::rules::NS_PER_MS;
 use basalt_transport::outbound::Response;
 use http::Method;
 

@@ -10,7 +10,7 @@ use std::task::Poll;
 
 use basalt_engine::seam::Spawn;
 use basalt_iam::identity::{Site, SiteTokenKey};
-use basalt_store::shared_memory::Charge;
+use basalt_sets::shared_memory::Charge;
 use futures_channel::oneshot;
 use futures_util::FutureExt;
 use futures_util::future::{Either, select};

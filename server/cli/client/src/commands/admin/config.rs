@@ -40,7 +40,7 @@ pub(crate) enum Command {
 #[derive(Args, Debug)]
 pub(crate) struct Words {
     alias: String,
-    /// SUBSYSTEM[:TARGET], and then its keys
+    #[arg(help = "SUBSYSTEM[:TARGET], and then its keys")]
     words: Vec<String>,
 }
 

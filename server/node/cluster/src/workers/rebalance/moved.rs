@@ -4,7 +4,7 @@
 
 use basalt_engine::seam::Clock;
 use basalt_engine::units::SetIndex;
-use basalt_store::placement::assignment::Assignment;
+use basalt_sets::placement::assignment::Assignment;
 use basalt_store::{Result, Store};
 use serde::{Deserialize, Serialize};
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::Clock;
-use basalt_store::shared_memory::{Account, CHARGE_BYTES_MIN, Lease};
+use basalt_sets::shared_memory::{Account, CHARGE_BYTES_MIN, Lease};
 use basalt_transport::outbound::{Dialer, RawConnection};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
@@ -105,7 +105,7 @@ impl RawConnection for Counted {
 #[cfg(test)]
 mod tests {
     use basalt_engine::sim::Simulation;
-    use basalt_store::shared_memory::SharedMemory;
+    use basalt_sets::shared_memory::SharedMemory;
     use basalt_transport::outbound::Destination;
     use futures_util::FutureExt;
 

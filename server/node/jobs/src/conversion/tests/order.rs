@@ -3,7 +3,7 @@
 use basalt_engine::record::Record;
 use basalt_engine::units::{Key, Keyspace};
 use basalt_minio::testing::Put;
-use basalt_store::register::write::Write;
+use basalt_sets::register::write::Write;
 use basalt_store::testing::minio::{list_all_versions, read};
 
 use super::{TakenOver, VERSIONED, name, run};

@@ -4,13 +4,13 @@ use basalt_engine::request::SetMap;
 use basalt_engine::units::SetIndex;
 use basalt_minio::testing::{Health, Put, layout, plain_layout};
 use basalt_minio::{DriveId, TierObject};
+use basalt_sets::format::epoch;
+use basalt_sets::warnings::Warning;
 use basalt_store::Error;
-use basalt_store::format::epoch;
 use basalt_store::minio::Phase;
 use basalt_store::minio::kept::Finding;
 use basalt_store::testing::minio::{list_all, list_all_versions, object_files, put, read};
 use basalt_store::testing::settle_all;
-use basalt_store::warnings::Warning;
 
 use super::{PLAIN, TakenOver, VERSIONED, content, name, run, run_on};
 use crate::conversion::progress::Removing;

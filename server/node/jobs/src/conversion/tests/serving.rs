@@ -6,7 +6,7 @@ use basalt_engine::seam::Clock;
 use basalt_engine::units::{OperationId, SetIndex};
 use basalt_minio::testing::{Encryption, Put};
 use basalt_minio::{RetentionMode, TierObject};
-use basalt_store::rules::lifecycle::{
+use basalt_sets::rules::lifecycle::{
     Expiration, NoncurrentExpiry, Rule, Rules, Transition, TransitionTime,
 };
 use basalt_store::testing::minio::{CUSTOMER_KEY, list_all, list_all_versions, put, read, rest_of};

@@ -5,9 +5,9 @@
 //! finding the due tasks costs the same however many others wait.
 
 use basalt_engine::units::{Incarnation, Key, Keyspace, OperationId, SetIndex};
-use basalt_store::error::Result;
-use basalt_store::format::set_keys::RESTORES;
-use basalt_store::register::Registers;
+use basalt_sets::error::Result;
+use basalt_sets::format::set_keys::RESTORES;
+use basalt_sets::register::Registers;
 use bytes::{Buf, BufMut, Bytes};
 
 use crate::tiering::reference::TierReference;

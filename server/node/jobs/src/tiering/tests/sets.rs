@@ -1,7 +1,7 @@
 //! Tier references on several erasure sets: their cost, and that they outlive a set.
 
 use basalt_engine::sim::scaled;
-use basalt_store::register::write::Write;
+use basalt_sets::register::write::Write;
 
 use super::*;
 use crate::tiering::reference::TierReference;
@@ -204,7 +204,7 @@ fn release_0_2_0_finds_a_reference_that_it_cannot_decode_and_no_task_that_is_due
         let records = tested.store.values().list("tiered/COLD/").await.unwrap();
         assert!(records.len() == 1 && TierReference::decode(records[0].1.clone()).is_none());
         for (_, copy) in tested.copies().await {
-            assert!(basalt_store::format::set_keys::is_task(&copy.key()));
+            assert!(basalt_sets::format::set_keys::is_task(&copy.key()));
             assert_eq!(crate::tiering::restore::task::due_ms(&copy.key()), Some(u64::MAX));
         }
     });

@@ -9,11 +9,11 @@ use std::time::Duration;
 use basalt_engine::seam::{Clock, Moment, Spawn};
 use basalt_engine::units::Incarnation;
 use basalt_minio::{After, Entry, ListQuery, Page};
+use basalt_sets::api::ListVersions;
+use basalt_sets::error::Result;
 use bytes::Bytes;
 
 use super::{Merge, PAGE_KEYS_MAX};
-use crate::api::ListVersions;
-use crate::error::Result;
 use crate::list::Lister;
 use crate::minio::Minio;
 use crate::minio::spent::{KEYS_MIN, SpentRanges, bound_of, position_of};

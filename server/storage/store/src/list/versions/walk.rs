@@ -13,22 +13,22 @@ use basalt_engine::record::{Kind, Record};
 use basalt_engine::request::ListAfter;
 use basalt_engine::units::{Incarnation, Key, Keyspace, SetIndex, Slot};
 use basalt_net::reader::Head;
+use basalt_sets::api::{ListVersions, ListedVersion, VersionsFrom};
+use basalt_sets::error::Result;
+use basalt_sets::register::head::KeyRead;
+use basalt_sets::register::position::Position;
+use basalt_sets::register::range::{ConfirmedEntry, LOOKUPS_IN_FLIGHT, Range, listed_object};
+use basalt_sets::register::skipped::{SkippedItems, or_skip};
+use basalt_sets::version::{
+    Removal, VersionName, VersionSelector, archive_slot, archived_in, archives_of, generation_of,
+    has_external_ids, is_null,
+};
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use self::by_position::IndexedKey;
-use crate::api::{ListVersions, ListedVersion, VersionsFrom};
-use crate::error::Result;
 use crate::list::Lister;
 use crate::list::merge::Source;
-use crate::register::head::KeyRead;
-use crate::register::position::Position;
-use crate::register::range::{ConfirmedEntry, LOOKUPS_IN_FLIGHT, Range, listed_object};
-use crate::register::skipped::{SkippedItems, or_skip};
-use crate::version::{
-    Removal, VersionName, VersionSelector, archive_slot, archived_in, archives_of, generation_of,
-    has_external_ids, is_null,
-};
 
 /// An entry that a scan yields.
 pub(super) enum Entry {

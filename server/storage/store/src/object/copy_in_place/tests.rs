@@ -3,10 +3,10 @@
 use basalt_engine::drive::READ_GRACE_PERIOD;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::SetIndex;
+use basalt_sets::api::{CompletionClaims, Condition, Deletion, NewUpload, PartName, StorageClass};
 use bytes::Bytes;
 
 use super::*;
-use crate::api::{CompletionClaims, Condition, Deletion, NewUpload, PartName, StorageClass};
 use crate::testing::{DRIVES, TestStore, WALL_START_MS, free_orphans, settle_all, stored};
 use crate::{BytesSource, Store};
 

@@ -3,17 +3,17 @@
 use std::time::Duration;
 
 use basalt_engine::seam::Clock;
+use basalt_sets::api::bucket_config::Lock;
+use basalt_sets::api::versioning_exclusions::VersioningExclusions;
+use basalt_sets::api::{
+    Body, CompletionClaims, Condition, Deletion, NewUpload, PartName, Put, StorageClass,
+};
+use basalt_sets::staging::stage::BytesSource;
 use futures_util::future::join3;
 
 use super::*;
 use crate::Span;
 use crate::Store;
-use crate::api::bucket_config::Lock;
-use crate::api::versioning_exclusions::VersioningExclusions;
-use crate::api::{
-    Body, CompletionClaims, Condition, Deletion, NewUpload, PartName, Put, StorageClass,
-};
-use crate::staging::stage::BytesSource;
 use crate::testing::{TestStore, WALL_START_MS, free_orphans, settle_all};
 
 type Tested = Store;

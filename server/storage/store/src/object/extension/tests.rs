@@ -4,18 +4,18 @@ use basalt_engine::record::{ExternalVersionId, Retention, Transform};
 use basalt_engine::seam::Clock;
 use basalt_engine::units::Slot;
 use basalt_net::loss::{found_record, lost_record};
+use basalt_sets::api::versioning_exclusions::VersioningExclusions;
+use basalt_sets::api::{
+    Algorithm, Body, Condition, Deletion, ListVersions, ListedVersion, NewUpload, Put,
+    StorageClass, UploadChecksum, VersionsFrom,
+};
+use basalt_sets::format::forwarding::{seal, sealed};
+use basalt_sets::staging::stage::BytesSource;
 use futures_util::future::join;
 
 use super::*;
 use crate::Span;
 use crate::Store;
-use crate::api::versioning_exclusions::VersioningExclusions;
-use crate::api::{
-    Algorithm, Body, Condition, Deletion, ListVersions, ListedVersion, NewUpload, Put,
-    StorageClass, UploadChecksum, VersionsFrom,
-};
-use crate::format::forwarding::{seal, sealed};
-use crate::staging::stage::BytesSource;
 use crate::testing::{TestStore, free_orphans, settle_all};
 
 type Tested = Store;

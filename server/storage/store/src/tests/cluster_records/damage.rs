@@ -6,11 +6,11 @@ use basalt_engine::record::{Fields, Kind, Record};
 use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::{BlockCount, DriveIndex, Key, Keyspace, OperationId, SetIndex};
 use basalt_net::cross_set::Members;
+use basalt_sets::register::cluster::Consistency;
+use basalt_sets::register::write::Write;
+use basalt_sets::staging::stage::BytesSource;
 
 use super::{DELETION_KEPT_MS, key, run, set, sync, take_offline};
-use crate::register::cluster::Consistency;
-use crate::register::write::Write;
-use crate::staging::stage::BytesSource;
 use crate::testing::TestStore;
 use crate::{Condition, Error, Put, Result, StorageClass, Store};
 

@@ -4,15 +4,15 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use basalt_net::cross_set::{Change, CopyState, Expected};
+use basalt_sets::api::bucket_config::Lock;
+use basalt_sets::api::{Condition, Put, StorageClass};
+use basalt_sets::format::bucket::Value;
+use basalt_sets::register::cluster::copy::change_id;
+use basalt_sets::staging::stage::BytesSource;
+use basalt_sets::version::VersionName;
 
 use super::*;
-use crate::api::bucket_config::Lock;
-use crate::api::{Condition, Put, StorageClass};
 use crate::bucket_key;
-use crate::format::bucket::Value;
-use crate::register::cluster::copy::change_id;
-use crate::staging::stage::BytesSource;
-use crate::version::VersionName;
 
 /// Makes only the first set accept `value`, and leaves the other sets offline.
 async fn interrupt_change(store: &Store, key: &Key, value: Bytes) {

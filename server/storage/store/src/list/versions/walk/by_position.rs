@@ -5,15 +5,15 @@ use std::cmp::Reverse;
 
 use basalt_engine::units::Key;
 use basalt_net::reader::Head;
+use basalt_sets::error::Result;
+use basalt_sets::register::head::KeyRead;
+use basalt_sets::register::order::{Descending, is_late};
+use basalt_sets::register::position::Position;
+use basalt_sets::register::skipped::or_skip;
+use basalt_sets::version::{VersionName, VersionSelector};
 
 use super::{Entry, Walk};
-use crate::error::Result;
 use crate::list::Lister;
-use crate::register::head::KeyRead;
-use crate::register::order::{Descending, is_late};
-use crate::register::position::Position;
-use crate::register::skipped::or_skip;
-use crate::version::{VersionName, VersionSelector};
 
 const READS_IN_FLIGHT: usize = 64;
 
