@@ -569,7 +569,7 @@ fn a_deleted_bucket_stays_empty() {
 /// Abandoned uploads expire, on any node, and leave nothing behind.
 #[test]
 fn abandoned_uploads_expire() {
-    hold("forgotten_uploads_end", FORGETFUL, |seed| {
+    hold("abandoned_uploads_expire", FORGETFUL, |seed| {
         world::run_cluster_with(seed, None, Quorums::of, |options| {
             let (age, interval) = (Duration::from_secs(60), Duration::from_secs(5));
             options.workload.upload_expiry = Some(UploadExpiry { age, interval });

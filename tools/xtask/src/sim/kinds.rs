@@ -61,7 +61,7 @@ pub(super) const KINDS: &[Kind] = &[
     store("pools", 1, "pools_are_added_completely_and_only_once_despite_crashes"),
     store("lost-versions", 1, "destroyed_unacknowledged_data_is_declared_lost"),
     store("deleted-buckets", 1, "a_deleted_bucket_stays_empty"),
-    store("abandoned-uploads", 1, "forgotten_uploads_end"),
+    store("abandoned-uploads", 1, "abandoned_uploads_expire"),
     store("revocation", 1, "acknowledged_grants_and_revocations_are_in_force_on_every_node"),
     store("set-outages", 2, "an_erasure_set_outage_does_not_affect_the_keys_of_other_sets"),
     store("services", 3, "lifecycle_and_replication_continue_without_one_node"),

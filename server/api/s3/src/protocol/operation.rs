@@ -496,7 +496,8 @@ mod tests {
             ("DELETE", "/b?tagging", O::DeleteBucketTags),
             ("GET", "/b/k?tagging", O::GetObjectTags),
             ("GET", "/b/k?download", O::GetObject),
-            ("GET", "/b/k?tagging&1736290000", O::GetObjectTags),
+            ("GET", "/b/k?tagging&nocache", O::GetObjectTags),
+            ("GET", "/b/k?uploadId=u&1736290000", O::ListParts),
             ("PUT", "/b/k?tagging", O::PutObjectTags),
             ("DELETE", "/b/k?tagging", O::DeleteObjectTags),
         ];
@@ -513,7 +514,6 @@ mod tests {
             ("GET", "/b/k?torrent"),
             ("GET", "/b/k?annotation"),
             ("GET", "/b/k?part&uploadId=u&partNumber=1"),
-            ("GET", "/b/k?tagging&history"),
             ("HEAD", "/b/k?annotation="),
             ("PUT", "/b/k?annotation=x"),
             ("GET", "/b/k?abac"),

@@ -35,7 +35,7 @@ const EMPTY_RECORDS_MAX: u32 = 64;
 /// Each record that is sent therefore allows one more key update, up to this many.
 const KEY_UPDATES_MAX: u32 = 1 << 14;
 /// TLS 1.2 cannot change a key. It may exceed the limit by this factor, which lets the largest download end.
-const OVERUSE_FACTOR: u64 = 64;
+const OVERUSE_FACTOR: u64 = 256;
 const HANDSHAKE_MESSAGE_BYTES_MAX: usize = 64 << 10;
 /// The levels of an alert.
 const WARNING: u8 = 1;

@@ -6,7 +6,9 @@ mod other_libraries;
 use std::collections::VecDeque;
 use std::io::{Read as _, Write as _};
 
+use basalt_engine::runtime::{Options, start};
 use basalt_engine::sim::Prng;
+use futures_util::FutureExt;
 use hyper::rt::ReadBuf;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::PrivatePkcs8KeyDer;
@@ -250,12 +252,40 @@ fn keys_change_on_request_and_before_their_limit() {
 #[test]
 fn a_response_of_tls_1_2_continues_past_the_limit_of_its_key_but_not_forever() {
     let mut pair = Pair::server(TLS12);
-    pair.ours.records_max = 4;
+    pair.ours.records_max = 2;
     assert!(!pair.ours.is_key_exhausted());
     pair.exchange(&body(200_000));
     assert!(pair.ours.is_key_exhausted());
-    assert!(pair.write(&body(5 << 20)).is_err());
+    assert!(pair.write(&body(10 << 20)).is_err());
     assert!(pair.write(b"more").is_err());
+}
+
+#[test]
+#[expect(clippy::disallowed_methods, reason = "the server runs on a thread of its own")]
+fn a_stream_signals_when_its_key_of_tls_1_2_is_exhausted() {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let (address, (client, server)) = (listener.local_addr().unwrap(), configs(TLS12));
+    std::thread::spawn(move || {
+        let (socket, tls) = (listener.accept().unwrap().0, ServerConnection::new(server).unwrap());
+        io::copy(&mut rustls::StreamOwned::new(tls, socket), &mut io::sink())
+    });
+    let (sender, receiver) = std::sync::mpsc::channel();
+    let running = start(&Options::new(1, 1 << 20), move |_| {
+        let (client, sender) = (client.clone(), sender.clone());
+        async move {
+            let socket = TcpStream::connect(address, HANDSHAKE).await.unwrap();
+            let mut stream = SecureStream::connect(socket, client, "node.test").await.unwrap();
+            // The handshake has used one record.
+            stream.session.records_max = 3;
+            let (mut exhausted, stream) = (Box::pin(stream.key_exhausted()), stream.for_peer());
+            for _ in 0..3 {
+                stream.write(&[IoSlice::new(b"x")]).await.unwrap();
+                sender.send((&mut exhausted).now_or_never().is_some()).unwrap();
+            }
+        }
+    });
+    running.unwrap().join().unwrap();
+    assert_eq!(Vec::from_iter(receiver.try_iter()), [false, false, true]);
 }
 
 /// The client's session and the server's.

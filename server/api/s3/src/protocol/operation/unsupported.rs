@@ -64,8 +64,8 @@ const LATER_SUBRESOURCES: [&str; 7] = [
 ];
 
 /// Rejects an unknown parameter without a value, which may be a newer subresource. Ignoring it
-/// would serve the request as another operation. Web pages append `?download` to the URL of an object,
-/// and a cache-busting number to any read of one, so those are ignored.
+/// would serve the request as another operation. Object reads are exempt, because web pages append
+/// `?download` or a cache-busting number. A word beside an upload's ID is not, as in GetPart's `?part`.
 pub(super) fn refuse_unknown_subresource(
     method: &Method,
     target: &Target,
@@ -74,8 +74,8 @@ pub(super) fn refuse_unknown_subresource(
     let query = &target.query;
     let is_read = target.key.is_some() && matches!(*method, Method::GET | Method::HEAD);
     let means_nothing = |name: &str| {
-        let is_word = name.bytes().all(|byte| byte.is_ascii_alphabetic() || byte == b'-');
-        is_read && (subresource.is_none() || !is_word || name == "download")
+        is_read
+            && (subresource != Some("uploadId") || name.contains(|it: char| it.is_ascii_digit()))
     };
     let is_unknown = |one: &&Parameter| {
         let name = one.name.as_str();
