@@ -90,8 +90,8 @@ impl AdminApi {
         secret: &Secret,
     ) -> Result<S3Response, S3Error> {
         Ok(match form {
-            BodyFormat::Nothing => response::empty(StatusCode::OK),
-            BodyFormat::Plain => response::json(document),
+            BodyFormat::Plain if !document.is_empty() => response::json(document),
+            BodyFormat::Nothing | BodyFormat::Plain => response::empty(StatusCode::OK),
             BodyFormat::Archive => {
                 let mut answer = response::json(document);
                 response::set(&mut answer, CONTENT_TYPE, "application/zip");

@@ -83,7 +83,7 @@ const CALLS: [(&str, &str, Call, BodyFormat, BodyFormat); 36] = [
     ("PUT", "set-group-status", Call::SetGroupStatus, Nothing, Nothing),
     ("GET", "group", Call::GroupInfo, Nothing, Plain),
     ("GET", "groups", Call::ListGroups, Nothing, Plain),
-    ("PUT", "add-canned-policy", Call::AddPolicy, Plain, Nothing),
+    ("PUT", "add-canned-policy", Call::AddPolicy, Plain, Plain),
     ("DELETE", "remove-canned-policy", Call::RemovePolicy, Nothing, Nothing),
     ("GET", "info-canned-policy", Call::PolicyInfo, Nothing, Plain),
     ("GET", "list-canned-policies", Call::ListPolicies, Nothing, Plain),

@@ -265,7 +265,10 @@ impl Decoder {
         let taken = input.split_to(end.unwrap_or(input.len()).min(bytes_max + 1));
         self.line.extend_from_slice(&taken);
         if self.line.len() > bytes_max {
-            return Err(SourceError::Malformed(LINE_TOO_LONG));
+            return Err(SourceError::Malformed(match self.state {
+                State::DataEnd => "a chunk is longer than its header says",
+                _ => LINE_TOO_LONG,
+            }));
         }
         if end.is_none() {
             return Ok(None);
