@@ -641,9 +641,12 @@ fn the_versions_of_one_key_may_exceed_the_free_space() {
     reshape(&cluster, "start", &four).unwrap();
     restart_alone(&mut cluster, &four);
     cluster.wait_until("the end of the reshape", || {
-        expect_ok(client.exchange("PUT", "/full/other", &[], &content(1)));
+        // The move reserves a tenth of the shared drive.
+        let response = client.exchange("PUT", "/full/other", &[], &content(1));
+        assert!([200, 507].contains(&response.status), "{response:?}");
         status(&cluster)["phase"] == "complete"
     });
+    expect_ok(client.exchange("PUT", "/full/other", &[], &content(1)));
     for (id, number) in text_of(&listing, "VersionId").iter().zip((0..count).rev()) {
         assert!(client.get(&format!("/full/backup?versionId={id}")) == version(number));
     }
@@ -653,6 +656,17 @@ fn the_versions_of_one_key_may_exceed_the_free_space() {
 #[test]
 #[ignore = "slow"]
 fn drives_that_are_85_percent_full_are_reshaped() {
+    // The move reserves a tenth of drives as small as these.
+    reshape_during_overwrites(85, &[200, 507]);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_reshape_refuses_no_overwrite_while_its_reserve_is_free() {
+    reshape_during_overwrites(75, &[200]);
+}
+
+fn reshape_during_overwrites(percent_full: u64, statuses: &[u16]) {
     let mut cluster = cluster(1);
     let five = directories(&cluster, 1..=5);
     let Some(_mounts) = mount_small(&five) else { return };
@@ -660,7 +674,7 @@ fn drives_that_are_85_percent_full_are_reshaped() {
     let client = cluster.client(0);
     let object = |number: usize| number.to_le_bytes().repeat([1_500, 40_000, 300_000][number % 3]);
     client.put("/full", b"");
-    let (limit, mut count, mut bytes) = (capacity(&client) / 100 * 85, 0, 0);
+    let (limit, mut count, mut bytes) = (capacity(&client) / 100 * percent_full, 0, 0);
     while bytes < limit {
         client.put(&format!("/full/{count}"), &object(count));
         (count, bytes) = (count + 1, bytes + object(count).len() as u64);
@@ -670,14 +684,24 @@ fn drives_that_are_85_percent_full_are_reshaped() {
 
     reshape(&cluster, "start", &five).unwrap();
     restart_alone(&mut cluster, &five);
-    let mut turn = 0;
+    let (mut turn, mut stored) = (0, Vec::from_iter(0..count));
     cluster.wait_until("the end of the reshape", || {
         turn = (turn + 7) % count;
-        expect_ok(client.exchange("PUT", &format!("/full/{turn}"), &[], &object(turn)));
+        // Other bytes of the same size.
+        let (path, next) = (format!("/full/{turn}"), stored[turn] + 3 * count);
+        let response = client.exchange("PUT", &path, &[], &object(next));
+        assert!(statuses.contains(&response.status), "{response:?}");
+        if response.status == 200 {
+            stored[turn] = next;
+        }
+        assert!(client.get(&path) == object(stored[turn]));
         status(&cluster)["phase"] == "complete"
     });
     await_phase(&cluster, "complete");
-    (0..count).for_each(|number| assert!(client.get(&format!("/full/{number}")) == object(number)));
+    expect_ok(client.exchange("PUT", "/full/new", &[], &object(2)));
+    for (key, number) in stored.into_iter().enumerate() {
+        assert!(client.get(&format!("/full/{key}")) == object(number));
+    }
     cluster.stop(0);
 }
 
