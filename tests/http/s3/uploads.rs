@@ -471,9 +471,6 @@ fn parts_that_an_abort_left_behind_are_removed() {
         }
         let target = format!("/bucket/{key}?uploadId={id}");
         let answer = world.ask_and_lose("DELETE", &target, b"", after);
-        if answer.status == 204 {
-            break;
-        }
         // An abort with an unknown outcome could otherwise take effect between the two sweeps.
         let store = world.store.clone();
         world.simulation.block_on(&world.runtime, async move { settle_all(&store).await });
@@ -484,8 +481,15 @@ fn parts_that_an_abort_left_behind_are_removed() {
             UploadSweepCounts { orphaned: swept.orphaned, ..UploadSweepCounts::default() }
         );
         assert!(sweep(&world, REST).is_nothing());
+        // An abort succeeds even if it cannot remove the parts.
+        if answer.status == 204 {
+            assert_eq!(world.ask("GET", &target, &[], b"").status, 404);
+            if swept.orphaned == 0 && left > 0 {
+                return;
+            }
+        }
     }
-    assert!(left > 0, "no moment was in between");
+    panic!("aborts left parts {left} times, and no later one removed its own");
 }
 
 #[test]
