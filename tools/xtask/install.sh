@@ -146,6 +146,8 @@ if has_conda; then
   once garage-2.2.0 conda garage=2.2.0
   # Only Trino uses this Java, so it is not linked into the search path.
   once openjdk-25 conda openjdk=25.0.2
+  # The statistics of Iceberg 1.12 refuse a later Java.
+  once openjdk-21 conda openjdk=21
 fi
 
 # The step `aarch64` needs Rust's standard library for that target.

@@ -16,7 +16,11 @@ from pyspark.sql import SparkSession
 example = catalog_example("Spark", "sh", (ENDPOINT, BUCKET), (ACCESS, SECRET))
 del os.environ["AWS_ACCESS_KEY_ID"], os.environ["AWS_SECRET_ACCESS_KEY"], os.environ["AWS_REGION"]
 os.environ.update(SPARK_LOCAL_IP="127.0.0.1", PYSPARK_PYTHON=sys.executable)
-spark = SparkSession.builder.master("local[2]").config(map=dict(re.findall(r"--conf (\S+?)=(\S+)", example)) | {
+# install.sh provides this Java, because compute_table_stats refuses a later one.
+if (java := Path(sys.prefix).parents[1] / "toolchains/openjdk-21/lib/jvm").is_dir():
+    os.environ["JAVA_HOME"] = str(java)
+settings = dict(re.findall(r"--conf (\S+?)=(\S+)", example))
+spark = SparkSession.builder.master("local[2]").config(map=settings | {
     "spark.ui.enabled": "false",
     "spark.ui.showConsoleProgress": "false",
     "spark.log.level": "ERROR",
@@ -24,7 +28,7 @@ spark = SparkSession.builder.master("local[2]").config(map=dict(re.findall(r"--c
     "spark.sql.shuffle.partitions": "2",
     # The example's packages are installed beside this Python environment.
     "spark.driver.extraClassPath": f"{Path(sys.prefix).parent}/maven-iceberg-spark/*",
-    "spark.driver.extraJavaOptions": java_trust(),
+    "spark.driver.extraJavaOptions": f"{settings["spark.driver.extraJavaOptions"]} {java_trust()}",
 }).getOrCreate()
 
 
