@@ -119,6 +119,7 @@ def restore_only_some_drives(lab: Lab, page: Text) -> None:
     node.run("systemctl stop basalt; rm /mnt/drive4/*")
     node.run(f"runuser -u basalt -- {page('basalt replace')} /mnt/drive4")
     node.run("systemctl start basalt; basalt_wait; rm -r /home/objects/later")
+    assert "Activated" in node.run(page("admin activate", {"ALIAS": "store"}))
     node.verify("store/photos")
 
 

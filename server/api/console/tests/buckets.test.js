@@ -340,7 +340,7 @@ test("users are offered only what their policies allow", async () => {
     Notifications: [],
   });
   await auditor.follow("General");
-  await auditor.sees("Your policies do not allow reading: quota.");
+  await auditor.sees("Your policies do not allow reading: quota, unfinished uploads.");
   await auditor.judge("bucket-read-only");
 
   const editor = await userWith(
