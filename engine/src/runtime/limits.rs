@@ -3,7 +3,7 @@
 //! memory") sends people looking in the wrong place.
 //!
 //! - **io_uring** may be forbidden by the kernel's setting `kernel.io_uring_disabled` or by a
-//!   container's system call filter. The [backend](super::backend) is then epoll, unless it was forced.
+//!   container's system call filter. The [`backend`] is then epoll, unless it was forced.
 //! - **Locked memory**: no minimum is checked (`engine/rlimit` turns glommio's check off), because
 //!   only the kernel knows whether it counts rings against the limit. One that does counts them for
 //!   all processes of the user together, unless the process has CAP_IPC_LOCK, and answers ENOMEM.
