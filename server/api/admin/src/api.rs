@@ -48,6 +48,7 @@ use futures_util::lock::Mutex;
 use http::{HeaderMap, Method, Uri};
 
 use crate::bench::Probes;
+use crate::calls::listing::json;
 use crate::calls::streams::StreamView;
 use crate::calls::{self, providers};
 use crate::route::AdminRoute;
@@ -197,7 +198,7 @@ impl AdminApi {
             AdminRoute::OfPool => {
                 asking.check(StatusQuery::Pools.actions())?;
                 let all = (self.admin)(StatusQuery::Pools).await?;
-                Ok(response::json(pools::named(&all, &parameters(&target.query))?))
+                Ok(response::json(json(&pools::named(&all, &parameters(&target.query))?)))
             }
             AdminRoute::OfService => {
                 let is_dry = target.query.get("dry-run") == Some("true");

@@ -26,6 +26,8 @@ mod workers;
 use std::rc::Rc;
 use std::time::Duration;
 
+use basalt_admin_types::pools::PoolStatus;
+use basalt_admin_types::service::{NodeResult, ServiceResult};
 use basalt_cluster::drive_control::DriveOrder;
 use basalt_cluster::health::Overview;
 use basalt_cluster::reshape::Reshaper;
@@ -38,6 +40,7 @@ use basalt_store::Store;
 use futures_util::future::{LocalBoxFuture, join};
 use serde_json::json;
 
+use crate::calls::listing::json;
 use crate::freeze::FreezeControl;
 use crate::metrics::MetricPages;
 use usage_cache::UsageCache;
@@ -190,7 +193,7 @@ impl ClusterStatus {
                 let mut info = self.overview.look(|sets| info::message(places, sets, &about));
                 let reporter = self.metrics.activity_reporter();
                 offline_drives::explain(&mut info, &self.overview, &reporter).await;
-                Ok(info.to_string())
+                Ok(json(&info))
             }
             StatusQuery::StorageInfo => {
                 Ok(self.overview.look(|sets| storage::message(places, sets)).to_string())
@@ -207,15 +210,13 @@ impl ClusterStatus {
                     .timeout(USAGE_WAIT_MAX, self.usage_cache.take(&self.store))
                     .await;
                 let by_set = self.usage_cache.by_set(self.store.sets().indexes());
-                Ok(self
-                    .overview
-                    .look(|sets| healing::message(places, sets, &nodes, &by_set, scanned))
-                    .to_string())
+                let message = |sets: &_| healing::message(places, sets, &nodes, &by_set, scanned);
+                Ok(json(&self.overview.look(message)))
             }
             StatusQuery::Degraded(query) => {
                 Ok(degraded::page(&self.store, places, query).await?.to_string())
             }
-            StatusQuery::Pools => Ok(self.pools().await?.to_string()),
+            StatusQuery::Pools => Ok(json(&self.pools().await?)),
             StatusQuery::Reshape(call) => Ok(self.reshape(call).await?.to_string()),
             StatusQuery::Takeover(call) => Ok(self.take_over(call).await?.to_string()),
             StatusQuery::BeginBackup => self.begin_backup().await,
@@ -238,7 +239,7 @@ impl ClusterStatus {
             }
             StatusQuery::Rebalance => {
                 let about = rebalance::RebalanceInputs::read(&self.store).await?;
-                Ok(self.overview.look(|sets| about.message(places, sets)).to_string())
+                Ok(json(&self.overview.look(|sets| about.message(places, sets))))
             }
             StatusQuery::Walk(asked) => {
                 let walks = heal_sequence::HealSequences { store: &self.store, places };
@@ -260,18 +261,14 @@ impl ClusterStatus {
                     .look(|sets| scanner::of_bucket(places, sets, &cycles, now))
                     .to_string())
             }
-            StatusQuery::Service { restarts, is_dry } => {
-                Ok(self.end(restarts, is_dry).await.to_string())
-            }
-            StatusQuery::Freeze { is_frozen, is_dry } => {
-                Ok(self.freeze(is_frozen, is_dry).await.to_string())
-            }
+            StatusQuery::Service { restarts, is_dry } => Ok(self.end(restarts, is_dry).await),
+            StatusQuery::Freeze { is_frozen, is_dry } => Ok(self.freeze(is_frozen, is_dry).await),
         }
     }
 }
 
 impl ClusterStatus {
-    async fn pools(&self) -> basalt_store::Result<serde_json::Value> {
+    async fn pools(&self) -> basalt_store::Result<Vec<PoolStatus>> {
         let (now, places) = (self.store.runtime().wall(), &*self.overview.places);
         let moves = match self.store.sets().may_rebalance() {
             true => Some(rebalance::RebalanceInputs::read(&self.store).await?),
@@ -293,13 +290,13 @@ impl ClusterStatus {
         stored.get("site", "region").or(stored.get("region", "name")).map(str::to_owned)
     }
 
-    async fn end(&self, restarts: bool, is_dry: bool) -> serde_json::Value {
+    async fn end(&self, restarts: bool, is_dry: bool) -> String {
         let Overview { nodes, places, .. } = &self.overview;
         let outcomes = stop_all_nodes((nodes, places), (restarts, is_dry), &self.ending).await;
         self.service_results(if restarts { "restart" } else { "stop" }, is_dry, outcomes)
     }
 
-    async fn freeze(&self, is_frozen: bool, is_dry: bool) -> serde_json::Value {
+    async fn freeze(&self, is_frozen: bool, is_dry: bool) -> String {
         let outcomes = match is_dry {
             true => Vec::new(),
             false => self.freeze.clone().set_all(is_frozen).await,
@@ -308,15 +305,13 @@ impl ClusterStatus {
     }
 
     /// The response to a service action, with each node's outcome if it is already known.
-    fn service_results(&self, action: &str, is_dry: bool, outcomes: Outcomes) -> serde_json::Value {
+    fn service_results(&self, action: &str, is_dry: bool, outcomes: Outcomes) -> String {
         let outcomes = outcomes.into_iter().chain(std::iter::repeat(Ok(())));
         let results = self.overview.places.nodes.iter().zip(outcomes);
-        let results = results.map(|(node, outcome)| match outcome {
-            Ok(()) => json!({ "host": node.endpoint }),
-            Err(reason) => json!({ "host": node.endpoint, "err": reason }),
-        });
-        let results: Vec<_> = results.collect();
-        json!({ "action": action, "dryRun": is_dry, "results": results })
+        let results =
+            results.map(|(node, it)| NodeResult { host: node.endpoint.clone(), err: it.err() });
+        let (action, results) = (action.to_owned(), results.collect());
+        json(&ServiceResult { action, dry_run: is_dry, results })
     }
 }
 

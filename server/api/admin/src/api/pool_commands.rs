@@ -74,7 +74,7 @@ impl AdminApi {
     }
 
     async fn decommission(&self, call: PoolCall, parameters: &Parameters) -> Result<(), S3Error> {
-        let sets = pools::sets_of(&(self.admin)(StatusQuery::Pools).await?, parameters)?;
+        let sets = pools::named(&(self.admin)(StatusQuery::Pools).await?, parameters)?.sets;
         let (rebalancer, pool) = (self.store.rebalancer(), parameters.one("pool"));
         let refused = |error| refusal(Reason::DecommissionRefused, error);
         if call == PoolCall::Cancel {

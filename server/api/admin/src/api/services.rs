@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use basalt_admin_types::info::ServerInfo;
 use basalt_config::catalog;
 use basalt_engine::seam::Clock;
 use basalt_notify::{events, webhook};
@@ -12,6 +13,7 @@ use futures_util::future::{join_all, join4};
 use serde_json::{Value, json};
 
 use super::AdminApi;
+use crate::calls::listing::json;
 use crate::status::StatusQuery;
 
 /// Limits each check, so that the report arrives even if drives, the directory or webhooks do not answer.
@@ -26,7 +28,7 @@ impl AdminApi {
         };
         let (info, ldap, webhooks, locked) =
             join4((self.admin)(StatusQuery::Info), self.ldap(), self.webhooks(), locked).await;
-        let mut info: Value = serde_json::from_str(&info?).expect("it was written here");
+        let mut info: ServerInfo = serde_json::from_str(&info?).expect("it was written here");
         let region = self.auth.region().unwrap_or_default();
         let statuses = |prefix, called: fn(&str) -> &str| -> Vec<Value> {
             let targets = webhooks.iter().filter(|(name, _)| name.starts_with(prefix));
@@ -51,21 +53,21 @@ impl AdminApi {
             services["notifications"] =
                 used.map(|(kind, targets)| json!({ kind: targets })).collect();
             let names = webhooks.keys().filter(|name| name.starts_with("notify_"));
-            info["sqsARN"] = names.map(|name| events::arn(&region, name)).collect();
+            info.event_targets = Some(names.map(|name| events::arn(&region, name)).collect());
         }
-        info["services"] = services;
+        info.services = Some(services);
         for kind in Warning::ALL {
             if let Some(text) = self.store.sets().warnings().summary(kind) {
-                info["warnings"][kind.name()] = text.into();
+                info.warnings.insert(kind.name().to_owned(), text);
             }
         }
         if let Some(mut locked) = locked
             && locked.count > 0
         {
             locked.secrets.retain(|_| may_list_users);
-            info["lockedSecrets"] = json!(locked);
+            info.locked_secrets = Some(json!(locked));
         }
-        Ok(info.to_string())
+        Ok(json(&info))
     }
 
     /// Whether each target is online, by name. Targets are probed, because an idle one may have failed unnoticed.

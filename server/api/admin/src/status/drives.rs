@@ -1,12 +1,11 @@
-//! The JSON description of drives in the admin API.
+//! Describes drives for the admin API.
 
-use basalt_cluster::health::progress::Progress;
+use basalt_admin_types::drives::{Drive, HealProgress};
 use basalt_cluster::health::{DriveState, SetState, state_of};
 use basalt_cluster::layout::DeploymentInventory;
 use basalt_encoding::date::iso;
 use basalt_engine::request::DriveStatus;
 use basalt_engine::units::{DriveIndex, SetIndex};
-use serde_json::{Value, json};
 
 pub(crate) fn used_bytes(status: &DriveStatus) -> u64 {
     status.capacity_bytes.saturating_sub(status.free_bytes)
@@ -23,60 +22,50 @@ pub(crate) fn drive(
     sets: &[SetState],
     set: SetIndex,
     position: DriveIndex,
-) -> Value {
+) -> Drive {
     let location = places.drive(set, position);
     let (pool, set_in_pool) = places.pool_of(set);
     let state = state(sets, set, position);
-    let mut drive = json!({
-        "endpoint": location.name,
-        "path": location.path,
-        // The states that MinIO's clients know. They recognize a healing drive by `healing`.
-        "state": match state {
-            DriveState::Voting | DriveState::Healing => "ok",
-            DriveState::Damaged | DriveState::PartlyDamaged => "corrupt",
-            DriveState::Joining | DriveState::Offline => "offline",
-        },
-        "condition": state.name(),
-        "local": location.node == places.this,
-        "major": 0,
-        "minor": 0,
-        "used_inodes": 0,
-        "pool_index": pool,
-        "set_index": set_in_pool,
-        "disk_index": position.0,
+    // The states that MinIO's clients know. They recognize a healing drive by `healing`.
+    let minio_state = match state {
+        DriveState::Voting | DriveState::Healing => "ok",
+        DriveState::Damaged | DriveState::PartlyDamaged => "corrupt",
+        DriveState::Joining | DriveState::Offline => "offline",
+    };
+    let known = state_of(sets, set);
+    // The set's map names the drive at this position.
+    let uuid = known.map(|set| set.members[usize::from(position.0)].drive.to_string());
+    let status = known.and_then(|set| set.status(position));
+    let fill = known.and_then(|set| set.works.get(&position)?.fill).filter(|_| status.is_some());
+    let heal_info = fill.zip(uuid.clone()).map(|(fill, id)| HealProgress {
+        id,
+        endpoint: location.name.clone(),
+        path: location.path.clone(),
+        pool_index: pool,
+        set_index: set_in_pool,
+        disk_index: position.0,
+        started: iso(fill.since.0),
+        last_update: iso(fill.until().0),
+        objects_total_size: fill.all,
+        bytes_done: fill.done,
     });
-    if let Some(known) = state_of(sets, set) {
-        // The set's map names the drive at this position.
-        let member = &known.members[usize::from(position.0)];
-        drive["uuid"] = member.drive.to_string().into();
-        if let Some(status) = known.status(position) {
-            drive["healing"] = (state == DriveState::Healing).into();
-            drive["totalspace"] = status.capacity_bytes.into();
-            drive["usedspace"] = used_bytes(status).into();
-            drive["availspace"] = status.free_bytes.into();
-        }
-        let fill = known.works.get(&position).and_then(|work| work.fill);
-        if let Some(fill) = fill.filter(|_| known.status(position).is_some()) {
-            drive["heal_info"] = heal_info(&drive, &fill);
-        }
+    Drive {
+        endpoint: location.name.clone(),
+        path: location.path.clone(),
+        state: minio_state.to_owned(),
+        condition: state.name().to_owned(),
+        local: location.node == places.this,
+        pool_index: pool,
+        set_index: set_in_pool,
+        disk_index: position.0,
+        uuid,
+        healing: status.map(|_| state == DriveState::Healing),
+        totalspace: status.map(|status| status.capacity_bytes),
+        usedspace: status.map(used_bytes),
+        availspace: status.map(|status| status.free_bytes),
+        heal_info,
+        ..Drive::default()
     }
-    drive
-}
-
-/// The progress of a drive's healing, from which clients estimate the remaining time.
-fn heal_info(drive: &Value, fill: &Progress) -> Value {
-    json!({
-        "id": drive["uuid"],
-        "endpoint": drive["endpoint"],
-        "path": drive["path"],
-        "pool_index": drive["pool_index"],
-        "set_index": drive["set_index"],
-        "disk_index": drive["disk_index"],
-        "started": iso(fill.since.0),
-        "last_update": iso(fill.until().0),
-        "objects_total_size": fill.all,
-        "bytes_done": fill.done,
-    })
 }
 
 /// All drive positions, ordered by erasure set.

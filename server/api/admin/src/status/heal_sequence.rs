@@ -8,6 +8,7 @@
 
 use std::time::Duration;
 
+use basalt_admin_types::heal::{HealItem, HealPage, HealStart, ItemDrive, ItemDrives};
 use basalt_cluster::layout::DeploymentInventory;
 use basalt_encoding::date::iso;
 use basalt_engine::seam::{Clock, Random};
@@ -124,13 +125,13 @@ struct HealSequence {
 }
 
 impl HealSequence {
-    fn message(&self, summary: &str, detail: &str, items: Vec<Value>) -> Value {
-        json!({
-            "Summary": summary,
-            "Detail": detail,
-            "StartTime": iso(self.began_ms),
-            "Settings": self.options,
-            "Items": items,
+    fn message(&self, summary: &str, items: Vec<HealItem>) -> Value {
+        json!(HealPage {
+            summary: summary.to_owned(),
+            detail: String::new(),
+            start_time: Some(iso(self.began_ms)),
+            settings: json!(self.options),
+            items,
         })
     }
 }
@@ -192,10 +193,12 @@ impl HealSequences<'_> {
     async fn go_on(&self, token: &str) -> Result<Value> {
         let before = self.store.values().get_for_update(&format!("{WALKS}{token}")).await?;
         let Some(mut walk) = before.bytes.as_ref().and_then(decode) else {
-            let detail = "Unknown heal sequence: it has finished or was stopped.";
-            return Ok(
-                json!({"Summary": "stopped", "Detail": detail, "Settings": {}, "Items": []}),
-            );
+            return Ok(json!(HealPage {
+                summary: "stopped".to_owned(),
+                detail: "Unknown heal sequence: it has finished or was stopped.".to_owned(),
+                settings: json!({}),
+                ..HealPage::default()
+            }));
         };
         let ends = self.store.runtime().now().plus(AT_ONCE);
         let mut items = Vec::new();
@@ -203,18 +206,18 @@ impl HealSequences<'_> {
         while items.len() < ITEMS_MAX as usize && self.store.runtime().now() < ends && !is_at_end {
             is_at_end = !self.step(&mut walk, &mut items).await?;
         }
-        let response = walk.message(if is_at_end { "finished" } else { "running" }, "", items);
+        let response = walk.message(if is_at_end { "finished" } else { "running" }, items);
         let kept = (!is_at_end).then(|| encode(&walk));
         match self.store.values().update(before, kept).await {
             Ok(()) => Ok(response),
             // A concurrent request advanced the sequence and receives these results.
-            Err(Error::Conflict) => Ok(walk.message("running", "", Vec::new())),
+            Err(Error::Conflict) => Ok(walk.message("running", Vec::new())),
             Err(error) => Err(error),
         }
     }
 
     /// Examines the next bucket or page of versions. Returns `false` if none is left.
-    async fn step(&self, walk: &mut HealSequence, items: &mut Vec<Value>) -> Result<bool> {
+    async fn step(&self, walk: &mut HealSequence, items: &mut Vec<HealItem>) -> Result<bool> {
         let Some((bucket, after)) = walk.at.clone() else {
             let Some(first) = self.bucket_after(walk, "").await? else { return Ok(false) };
             self.enter(walk, first, items).await;
@@ -263,12 +266,9 @@ impl HealSequences<'_> {
                     let version = (name != VersionName::Null).then(|| name.to_string());
                     let named = (&*bucket, &*key, version.unwrap_or_default());
                     let is_recoded = matches!(found, Ok((_, true)));
-                    let mut item =
-                        item(self.places, walk.items_reported, named, found.map(|it| it.0));
-                    if options.update_parity {
-                        item["recoded"] = is_recoded.into();
-                    }
-                    items.push(item);
+                    let item = item(self.places, walk.items_reported, named, found.map(|it| it.0));
+                    let recoded = options.update_parity.then_some(is_recoded);
+                    items.push(HealItem { recoded, ..item });
                 }
             }
             walk.at = Some((bucket.clone(), Some((key, name.to_string()))));
@@ -304,25 +304,22 @@ impl HealSequences<'_> {
     }
 
     /// Reports on the bucket itself: the drives of all sets.
-    async fn enter(&self, walk: &mut HealSequence, bucket: String, items: &mut Vec<Value>) {
+    async fn enter(&self, walk: &mut HealSequence, bucket: String, items: &mut Vec<HealItem>) {
         walk.items_reported += 1;
         let inspector = self.store.inspector();
         let probes = self.store.sets().indexes().map(|set| inspector.probe_set_drives(set));
         let found: Drives = join_all(probes).await.into_iter().flatten().collect();
-        let drives = drives(self.places, &found);
-        items.push(json!({
-            "resultId": walk.items_reported,
-            "type": "bucket",
-            "bucket": bucket,
-            "object": "",
-            "versionId": "",
-            "detail": "",
-            "diskCount": found.len(),
-            "setCount": self.places.sets_in_use().count(),
-            "before": drives,
-            "after": drives,
-            "objectSize": 0,
-        }));
+        items.push(HealItem {
+            result_id: walk.items_reported,
+            kind: "bucket".to_owned(),
+            bucket: bucket.clone(),
+            disk_count: found.len(),
+            set_count: self.places.sets_in_use().count(),
+            before: drives(self.places, &found),
+            after: drives(self.places, &found),
+            object_size: Some(0),
+            ..HealItem::default()
+        });
         walk.at = Some((bucket, None));
     }
 }
@@ -333,7 +330,7 @@ fn item(
     number: u64,
     (bucket, key, version): (&str, &str, String),
     found: Result<ExamineReport>,
-) -> Value {
+) -> HealItem {
     let (found, detail) = match found {
         Ok(found) => (Some(found), String::new()),
         Err(error) => (None, error.to_string()),
@@ -342,29 +339,30 @@ fn item(
         Some(found) => drives(places, when(found)),
         None => drives(places, &Drives::new()),
     };
-    json!({
-        "resultId": number,
-        "type": "object",
-        "bucket": bucket,
-        "object": key,
-        "versionId": version,
-        "detail": detail,
-        "parityBlocks": found.as_ref().map_or(0, |found| found.parity_shards),
-        "dataBlocks": found.as_ref().map_or(0, |found| found.data_shards),
-        "diskCount": found.as_ref().map_or(0, |found| found.before.len()),
-        "setCount": 1,
-        "before": seen(|found| &found.before),
-        "after": seen(|found| &found.after),
-        "objectSize": found.as_ref().map_or(0, |found| found.size),
-    })
+    HealItem {
+        result_id: number,
+        kind: "object".to_owned(),
+        bucket: bucket.to_owned(),
+        object: key.to_owned(),
+        version_id: version,
+        detail,
+        parity_blocks: Some(found.as_ref().map_or(0, |found| found.parity_shards)),
+        data_blocks: Some(found.as_ref().map_or(0, |found| found.data_shards)),
+        disk_count: found.as_ref().map_or(0, |found| found.before.len()),
+        set_count: 1,
+        before: seen(|found| &found.before),
+        after: seen(|found| &found.after),
+        object_size: Some(found.as_ref().map_or(0, |found| found.size as i64)),
+        recoded: None,
+    }
 }
 
-fn drives(places: &DeploymentInventory, found: &Drives) -> Value {
+fn drives(places: &DeploymentInventory, found: &Drives) -> ItemDrives {
     let entries = found.iter().map(|((set, position), health)| {
-        let endpoint = &places.drive(*set, *position).name;
-        json!({"uuid": "", "endpoint": endpoint, "state": state(*health)})
+        let endpoint = places.drive(*set, *position).name.clone();
+        ItemDrive { uuid: String::new(), endpoint, state: state(*health).to_owned() }
     });
-    json!({"drives": entries.collect::<Vec<_>>()})
+    ItemDrives { drives: json!(Vec::from_iter(entries)) }
 }
 
 fn state(health: Health) -> &'static str {
@@ -377,7 +375,8 @@ fn state(health: Health) -> &'static str {
 }
 
 fn begun(token: &str, now_ms: u64) -> Value {
-    json!({"clientToken": token, "clientAddress": "", "startTime": iso(now_ms)})
+    let (client_token, start_time) = (token.to_owned(), iso(now_ms));
+    json!(HealStart { client_token, client_address: String::new(), start_time })
 }
 
 fn encode(walk: &HealSequence) -> Bytes {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use basalt_admin_types::info::{Backend, Count, Server, ServerInfo, Size};
 use basalt_cluster::health::{SetState, State, state_of};
 use basalt_cluster::layout::DeploymentInventory;
 use basalt_cluster::peers::nodes::NodeState;
@@ -9,7 +10,6 @@ use basalt_engine::request::DriveStatus;
 use basalt_engine::units::{DeploymentId, DriveIndex, SetIndex};
 use basalt_engine::usage::Usage;
 use basalt_net::node::NodeIndex;
-use basalt_net::wire::message::Description;
 use basalt_store::Bucket;
 use serde_json::{Map, Value, json};
 
@@ -31,31 +31,24 @@ pub(crate) fn message(
     places: &DeploymentInventory,
     sets: &[SetState],
     about: &InfoInputs<'_>,
-) -> Value {
-    let counted = |figure: fn(&[(Bucket, Usage)]) -> u64| match &about.used {
-        Ok(used) => json!({ "count": figure(used) }),
-        Err(error) => json!({ "count": 0, "error": error }),
-    };
-    let usage = match &about.used {
-        Ok(used) => json!({ "size": total(used).bytes }),
-        Err(error) => json!({ "size": 0, "error": error }),
-    };
+) -> ServerInfo {
+    let (used, error) = (about.used.as_deref().unwrap_or_default(), about.used.as_ref().err());
+    let (counted, total) = (|count| Count { count, error: error.cloned() }, total(used));
     let servers = places.all_nodes().zip(about.nodes);
-    let servers: Vec<Value> =
-        servers.map(|(node, state)| server(places, sets, node, state)).collect();
-    json!({
-        "mode": "online",
-        "region": about.region.unwrap_or_default(),
-        "deploymentID": about.deployment.to_string(),
-        "buckets": counted(|used| used.len() as u64),
-        "objects": counted(|used| total(used).objects),
-        "versions": counted(|used| total(used).versions + total(used).markers),
-        "deletemarkers": counted(|used| total(used).markers),
-        "usage": usage,
-        "backend": backend(places, sets),
-        "servers": servers,
-        "pools": pools(places, sets, &about.by_set),
-    })
+    ServerInfo {
+        mode: "online".to_owned(),
+        region: about.region.unwrap_or_default().to_owned(),
+        deployment_id: about.deployment.to_string(),
+        buckets: counted(used.len() as u64),
+        objects: counted(total.objects),
+        versions: counted(total.versions + total.markers),
+        deletemarkers: counted(total.markers),
+        usage: Size { size: total.bytes, error: error.cloned() },
+        backend: backend(places, sets),
+        servers: servers.map(|(node, state)| server(places, sets, node, state)).collect(),
+        pools: pools(places, sets, &about.by_set),
+        ..ServerInfo::default()
+    }
 }
 
 fn server(
@@ -63,7 +56,7 @@ fn server(
     sets: &[SetState],
     node: NodeIndex,
     state: &NodeState,
-) -> Value {
+) -> Server {
     let is_its =
         |(set, position): &(SetIndex, DriveIndex)| places.drive(*set, *position).node == node;
     let positions: Vec<(SetIndex, DriveIndex)> =
@@ -73,52 +66,46 @@ fn server(
     let mut pools: Vec<usize> =
         positions.iter().map(|(set, _)| places.pool_of(*set).0 + 1).collect();
     pools.dedup();
-    let mut server = json!({
-        "state": match state {
+    let mut server = Server {
+        state: String::from(match state {
             NodeState::Serving(_) => "online",
             NodeState::Starting => "initializing",
             NodeState::Away => "offline",
-        },
-        "endpoint": places.endpoint(node),
-        "scheme": places.nodes[usize::from(node.0)].scheme,
-        "drives": own.collect::<Vec<Value>>(),
-        "poolNumbers": pools,
-    });
-    if let [only] = pools[..] {
-        server["poolNumber"] = only.into();
-    }
+        }),
+        endpoint: places.endpoint(node).to_owned(),
+        scheme: places.nodes[usize::from(node.0)].scheme.to_owned(),
+        drives: own.collect(),
+        pool_number: pools.first().copied().filter(|_| pools.len() == 1),
+        pool_numbers: pools,
+        ..Server::default()
+    };
     if let NodeState::Serving(description) = state {
-        server["uptime"] = description.up_seconds.into();
-        server["version"] = description.version.as_str().into();
+        server.uptime = Some(description.up_seconds);
+        server.version = Some(description.version.clone());
         // Clients require a commit ID; the version identifies a release.
-        server["commitID"] = description.version.as_str().into();
-        server["network"] = network(places, node, description);
+        server.commit_id = Some(description.version.clone());
+        // How the node sees all nodes, itself included.
+        for peer in places.all_nodes() {
+            let is_online = peer == node || description.connected.contains(&peer);
+            let state = if is_online { "online" } else { "offline" };
+            server.network.insert(places.endpoint(peer).to_owned(), state.to_owned());
+        }
     }
     server
 }
 
-/// How a node sees all of them, itself included.
-fn network(places: &DeploymentInventory, seen_from: NodeIndex, description: &Description) -> Value {
-    let state = |node: NodeIndex| match node == seen_from || description.connected.contains(&node) {
-        true => "online",
-        false => "offline",
-    };
-    let nodes = places.all_nodes();
-    nodes.map(|node| (places.endpoint(node).to_owned(), Value::from(state(node)))).collect()
-}
-
-fn backend(places: &DeploymentInventory, sets: &[SetState]) -> Value {
+fn backend(places: &DeploymentInventory, sets: &[SetState]) -> Backend {
     let online: usize = sets.iter().map(SetState::online).sum();
     let parity = places.parity_of_first_pool_in_use();
-    json!({
-        "backendType": "Erasure",
-        "onlineDisks": online,
-        "offlineDisks": places.count(None) - online,
-        "standardSCParity": parity.standard,
-        "rrSCParity": parity.reduced_redundancy,
-        "totalSets": places.pools.iter().map(|pool| pool.sets).collect::<Vec<usize>>(),
-        "totalDrivesPerSet": places.pools.iter().map(|pool| pool.drives).collect::<Vec<usize>>(),
-    })
+    Backend {
+        backend_type: "Erasure".to_owned(),
+        online_disks: online,
+        offline_disks: places.count(None) - online,
+        standard_parity: parity.standard,
+        reduced_parity: parity.reduced_redundancy,
+        total_sets: places.pools.iter().map(|pool| pool.sets).collect(),
+        total_drives_per_set: places.pools.iter().map(|pool| pool.drives).collect(),
+    }
 }
 
 /// Why MinIO's unconverted objects lack redundancy, if they do.

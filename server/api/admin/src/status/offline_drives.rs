@@ -1,5 +1,7 @@
 //! Adds to `GET info` why each offline drive is offline, which only the drive's own node knows.
 
+use basalt_admin_types::drives::Drive;
+use basalt_admin_types::info::{Server, ServerInfo};
 use basalt_cluster::health::Overview;
 use basalt_cluster::supervisor::replacement::split_command;
 use basalt_net::node::NodeIndex;
@@ -20,23 +22,26 @@ pub async fn of_node(reporter: &ActivityReporter) -> Result<Value, String> {
 }
 
 /// Asks only the online nodes that have an offline drive.
-pub(super) async fn explain(info: &mut Value, overview: &Overview, reporter: &ActivityReporter) {
+pub(super) async fn explain(
+    info: &mut ServerInfo,
+    overview: &Overview,
+    reporter: &ActivityReporter,
+) {
     let report = async |node: NodeIndex| match node == overview.places.this {
         true => of_node(reporter).await.ok(),
         false => serde_json::from_str(&overview.nodes.report(node, REPORT).await.ok()?).ok(),
     };
-    let servers = overview.places.all_nodes().zip(elements(&mut info["servers"]));
-    join_all(servers.map(async |(node, server): (NodeIndex, &mut Value)| {
-        let state = server["state"].as_str().unwrap_or_default().to_owned();
-        let offline = elements(&mut server["drives"]).filter(|it| it["condition"] == "offline");
-        let mut offline = offline.peekable();
+    let servers = overview.places.all_nodes().zip(&mut info.servers);
+    join_all(servers.map(async |(node, server): (NodeIndex, &mut Server)| {
+        let state = &server.state;
+        let mut offline =
+            server.drives.iter_mut().filter(|it| it.condition == "offline").peekable();
         if state != "online" {
             offline.for_each(|drive| add_reason(drive, &format!("its node is {state}")));
         } else if offline.peek().is_some() {
             let reasons: Value = report(node).await.unwrap_or_default();
             for drive in offline {
-                if let Some(reason) = drive["path"].as_str().and_then(|path| reasons[path].as_str())
-                {
+                if let Some(reason) = reasons[&drive.path].as_str() {
                     add_reason(drive, reason);
                 }
             }
@@ -45,14 +50,8 @@ pub(super) async fn explain(info: &mut Value, overview: &Overview, reporter: &Ac
     .await;
 }
 
-fn elements(list: &mut Value) -> impl Iterator<Item = &mut Value> {
-    list.as_array_mut().into_iter().flatten()
-}
-
-fn add_reason(drive: &mut Value, reason: &str) {
+fn add_reason(drive: &mut Drive, reason: &str) {
     let (cause, command) = split_command(reason);
-    drive["offlineReason"] = cause.into();
-    if let Some(command) = command {
-        drive["replaceCommand"] = command.into();
-    }
+    drive.offline_reason = Some(cause.to_owned());
+    drive.replace_command = command.map(str::to_owned);
 }

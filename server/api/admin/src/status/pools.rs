@@ -1,7 +1,6 @@
 //! Builds the pool list for `mc admin decommission status`.
 
-use std::ops::Range;
-
+use basalt_admin_types::pools::{DecommissionInfo, PoolStatus};
 use basalt_cluster::health::SetState;
 use basalt_cluster::layout::DeploymentInventory;
 use basalt_encoding::admin::call::Parameters;
@@ -11,7 +10,6 @@ use basalt_engine::request::DriveStatus;
 use basalt_engine::seam::WallMs;
 use basalt_engine::units::SetIndex;
 use basalt_sets::placement::assignment::control::{Decommission, Phase};
-use serde_json::{Value, json};
 
 use super::rebalance::RebalanceInputs;
 use super::usage::NEVER;
@@ -21,75 +19,61 @@ pub(crate) fn message(
     sets: &[SetState],
     moves: Option<&RebalanceInputs>,
     now: WallMs,
-) -> Value {
+) -> Vec<PoolStatus> {
     let pools = places.arguments.iter().enumerate().map(|(id, argument)| {
         let sum = |figure| sum_without_parity(places, sets, id, figure);
         let numbers = places.pools[id].set_numbers();
-        let mut pool = json!({
-            "id": id,
-            "sets": numbers,
-            "cmdline": argument,
-            "lastUpdate": iso(now.0),
-            "decommissionInfo": {
-                "startTime": NEVER,
-                "startSize": 0,
-                // For clients, `currentSize` means the free space.
-                "totalSize": sum(|drive| drive.capacity_bytes),
-                "currentSize": sum(|drive| drive.free_bytes),
-                // Unlike the used space, this excludes journals, indexes and freed segments.
-                "bytesLeft": stored_bytes(places, sets, id),
-                "complete": false,
-                "failed": false,
-                "canceled": false,
-                "objectsDecommissioned": 0,
-                "objectsDecommissionedFailed": 0,
-                "bytesDecommissioned": 0,
-                "bytesDecommissionedFailed": 0,
-            },
-        });
+        let mut info = DecommissionInfo {
+            start_time: NEVER.to_owned(),
+            total_size: sum(|drive| drive.capacity_bytes),
+            current_size: sum(|drive| drive.free_bytes),
+            bytes_left: Some(stored_bytes(places, sets, id)),
+            ..DecommissionInfo::default()
+        };
         if let Some(moves) = moves
             && let Some(decommission) = moves.assignment.decommission_of(SetIndex(numbers.start))
         {
-            add_progress(&mut pool["decommissionInfo"], decommission, moves);
+            add_progress(&mut info, decommission, moves);
             if matches!(decommission.phase, Phase::Draining | Phase::Closing) {
-                moves.add_obstacle(
-                    &mut pool["decommissionInfo"],
-                    &decommission.sets,
-                    (places, sets),
-                );
+                let (is_stalled, obstacle) = moves.obstacle(&decommission.sets, (places, sets));
+                (info.stalled, info.obstacle) = (Some(is_stalled), obstacle);
             }
         }
-        pool
+        PoolStatus {
+            id,
+            sets: numbers,
+            cmdline: argument.clone(),
+            last_update: iso(now.0),
+            decommission_info: info,
+            reshape: None,
+        }
     });
     pools.collect()
 }
 
-fn add_progress(info: &mut Value, decommission: &Decommission, moves: &RebalanceInputs) {
+fn add_progress(info: &mut DecommissionInfo, decommission: &Decommission, moves: &RebalanceInputs) {
     let totals = || decommission.sets.clone().map(|set| &moves.moved[usize::from(set)]);
-    let bytes: u64 = totals().map(|set| set.bytes).sum();
-    info["startTime"] = iso(decommission.started_ms).into();
-    info["startSize"] = decommission.free_bytes.into();
-    info["complete"] = (decommission.phase == Phase::Complete).into();
-    info["canceled"] = (decommission.phase == Phase::Canceled).into();
-    info["objectsDecommissioned"] =
-        totals().map(|set| set.keys + set.keys_of_open_move).sum::<u64>().into();
-    info["bytesDecommissioned"] = bytes.into();
-    info["versionsLost"] = totals().map(|set| set.lost).sum::<u64>().into();
+    info.start_time = iso(decommission.started_ms);
+    info.start_size = decommission.free_bytes;
+    info.complete = decommission.phase == Phase::Complete;
+    info.canceled = decommission.phase == Phase::Canceled;
+    info.objects_decommissioned = totals().map(|set| set.keys + set.keys_of_open_move).sum();
+    info.bytes_decommissioned = totals().map(|set| set.bytes).sum();
+    info.versions_lost = Some(totals().map(|set| set.lost).sum());
     if decommission.phase == Phase::Complete {
         // Its drives are no longer polled.
-        info["totalSize"] = decommission.capacity_bytes.into();
-        info["currentSize"] = decommission.capacity_bytes.into();
+        info.total_size = decommission.capacity_bytes;
+        info.current_size = decommission.capacity_bytes;
     } else {
         // The drives were polled at another time, so a released object could count twice.
         if let Some(left) = totals().map(|set| set.left_bytes).sum::<Option<u64>>()
             && decommission.phase == Phase::Draining
         {
-            info["bytesLeft"] = left.into();
+            info.bytes_left = Some(left);
         }
-        info["objectsDecommissionedFailed"] =
-            totals().map(|set| set.failed_logs + set.failed_payloads).sum::<u64>().into();
-        info["bytesDecommissionedFailed"] =
-            totals().map(|set| set.failed_bytes).sum::<u64>().into();
+        info.objects_decommissioned_failed =
+            totals().map(|set| set.failed_logs + set.failed_payloads).sum();
+        info.bytes_decommissioned_failed = totals().map(|set| set.failed_bytes).sum();
     }
 }
 
@@ -121,25 +105,18 @@ pub(crate) fn sum_without_parity(
 }
 
 /// Selects one pool from the response for `all` pools, by its command-line argument or its number.
-pub fn named(all: &str, parameters: &Parameters) -> Result<String, AdminError> {
-    let all: Vec<Value> = serde_json::from_str(all).expect("it was written here");
+pub fn named(all: &str, parameters: &Parameters) -> Result<PoolStatus, AdminError> {
+    let mut all: Vec<PoolStatus> = serde_json::from_str(all).expect("it was written here");
     let name = parameters.one("pool");
     let found = match parameters.one("by-id") {
-        "true" => name.parse().ok().and_then(|id: usize| all.get(id)),
-        _ => all.iter().find(|pool| pool["cmdline"] == name),
+        "true" => name.parse().ok().filter(|id| *id < all.len()),
+        _ => all.iter().position(|pool| pool.cmdline == name),
     };
-    found.map(Value::to_string).ok_or_else(|| {
-        let there: Vec<&str> = all.iter().filter_map(|pool| pool["cmdline"].as_str()).collect();
+    found.map(|id| all.remove(id)).ok_or_else(|| {
+        let there: Vec<&str> = all.iter().map(|pool| pool.cmdline.as_str()).collect();
         let what = format!("there is no pool '{name}'; specify one of {}", there.join(", "));
         AdminError::because(Reason::InvalidArgument, what)
     })
-}
-
-/// The set numbers of the pool that [`named`] selects.
-pub(crate) fn sets_of(all: &str, parameters: &Parameters) -> Result<Range<u16>, AdminError> {
-    let mut pool: Value =
-        serde_json::from_str(&named(all, parameters)?).expect("it was written here");
-    Ok(serde_json::from_value(pool["sets"].take()).expect("it was written here"))
 }
 
 #[cfg(test)]
@@ -153,7 +130,7 @@ mod tests {
     fn the_bytes_left_do_not_fall_while_a_drive_is_offline() {
         for drives in ["vvvv", "vv-v"] {
             let pools = message(&places(2), &[drawn(drives)], None, WallMs(0));
-            assert_eq!(pools[0]["decommissionInfo"]["bytesLeft"], 2 * 600, "{drives}");
+            assert_eq!(pools[0].decommission_info.bytes_left, Some(2 * 600), "{drives}");
         }
     }
 }

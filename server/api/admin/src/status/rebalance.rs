@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::rc::Rc;
 
+use basalt_admin_types::pools::{PoolRebalance, RebalanceProgress, RebalanceStatus};
 use basalt_cluster::health::{DriveState, SetState};
 use basalt_cluster::layout::DeploymentInventory;
 use basalt_cluster::workers::rebalance::moved::RebalanceTotals;
@@ -17,7 +18,6 @@ use basalt_engine::units::SetIndex;
 use basalt_sets::placement::assignment::Assignment;
 use basalt_store::{Result, Store};
 use futures_util::future::try_join_all;
-use serde_json::{Value, json};
 
 use super::drives::used_bytes;
 use super::pools::sum_without_parity;
@@ -45,39 +45,41 @@ impl RebalanceInputs {
         Ok(Self { assignment, moved, formed, now_ms: store.runtime().wall().0 })
     }
 
-    pub(crate) fn message(&self, places: &DeploymentInventory, sets: &[SetState]) -> Value {
+    pub(crate) fn message(
+        &self,
+        places: &DeploymentInventory,
+        sets: &[SetState],
+    ) -> RebalanceStatus {
         let pools = places.pools.iter().enumerate().map(|(id, pool)| {
             let only_receives =
                 pool.first_set + pool.sets >= self.formed && !self.assignment.has_decommissions();
             let mut entry = match only_receives
                 || self.assignment.is_closed(SetIndex(pool.set_numbers().start))
             {
-                true => json!({ "status": "None" }),
+                true => PoolRebalance { status: "None".to_owned(), ..PoolRebalance::default() },
                 false => self.of_sources(&self.moved[pool.first_set..][..pool.sets]),
             };
             let all = sum_without_parity(places, sets, id, |drive| drive.capacity_bytes).max(1);
-            if entry["status"] == "Started" {
-                self.add_obstacle(&mut entry, &pool.set_numbers(), (places, sets));
-                if entry["stalled"] == true {
-                    entry["progress"]["eta"] = 0.into();
+            if entry.status == "Started" {
+                let (is_stalled, obstacle) = self.obstacle(&pool.set_numbers(), (places, sets));
+                (entry.stalled, entry.obstacle) = (Some(is_stalled), obstacle);
+                if is_stalled {
+                    entry.progress.get_or_insert_default().eta = 0;
                 }
             }
-            entry["id"] = id.into();
-            entry["used"] =
-                (sum_without_parity(places, sets, id, used_bytes) as f64 / all as f64).into();
-            entry
+            let used = sum_without_parity(places, sets, id, used_bytes) as f64 / all as f64;
+            PoolRebalance { id, used, ..entry }
         });
-        let pools: Vec<Value> = pools.collect();
-        json!({ "ID": format!("to-pool-{}", pools.len() - 1), "pools": pools, "stoppedAt": NEVER })
+        let id = format!("to-pool-{}", places.pools.len() - 1);
+        RebalanceStatus { id, pools: pools.collect(), stopped_at: NEVER.to_owned() }
     }
 
-    /// Reports whether the move from the `sources` is stalled, and what blocks it.
-    pub(super) fn add_obstacle(
+    /// Whether the move from the `sources` is stalled, and what blocks it.
+    pub(super) fn obstacle(
         &self,
-        entry: &mut Value,
         sources: &Range<u16>,
         (places, sets): (&DeploymentInventory, &[SetState]),
-    ) {
+    ) -> (bool, Option<String>) {
         let sources = &self.moved[sources.start.into()..sources.end.into()];
         let is_stalled = sources.iter().all(|set| set.is_stalled(self.now_ms));
         // A cancelled reshape waits for the other pool.
@@ -97,13 +99,10 @@ impl RebalanceInputs {
                 .unwrap_or("drives are offline; bring them back or replace them");
             obstacle = Some(format!("{cause}. Offline: {offline}"));
         }
-        entry["stalled"] = is_stalled.into();
-        if let Some(obstacle) = obstacle {
-            entry["obstacle"] = obstacle.into();
-        }
+        (is_stalled, obstacle)
     }
 
-    fn of_sources(&self, sets: &[RebalanceTotals]) -> Value {
+    fn of_sources(&self, sets: &[RebalanceTotals]) -> PoolRebalance {
         let assignment = &self.assignment;
         let is_completed = assignment.sets() == self.formed
             && !assignment.has_moves_left()
@@ -118,24 +117,26 @@ impl RebalanceInputs {
             true => "Completed",
             false => "Started",
         };
-        json!({
-            "status": status,
-            "versionsLost": each(|set| set.lost).sum::<u64>(),
-            "progress": {
-                "objects": keys,
-                "versions": keys,
-                "bytes": each(|set| set.bytes).sum::<u64>(),
-                "elapsed": ended_ms.unwrap_or(self.now_ms).saturating_sub(began_ms) * NANOS_PER_MS,
+        PoolRebalance {
+            status: status.to_owned(),
+            versions_lost: Some(each(|set| set.lost).sum()),
+            progress: Some(RebalanceProgress {
+                objects: keys,
+                versions: keys,
+                bytes: each(|set| set.bytes).sum(),
+                elapsed: ended_ms.unwrap_or(self.now_ms).saturating_sub(began_ms) * NANOS_PER_MS,
                 // Clients parse this as a signed integer.
-                "eta": left_ms.saturating_mul(NANOS_PER_MS).min(i64::MAX as u64),
-            },
-        })
+                eta: left_ms.saturating_mul(NANOS_PER_MS).min(i64::MAX as u64),
+            }),
+            ..PoolRebalance::default()
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use basalt_cluster::layout::testing::places;
+    use serde_json::json;
 
     use super::*;
 
@@ -153,7 +154,7 @@ mod tests {
                 moved: vec![moved; 3],
                 now_ms: 9,
             };
-            let pools = &about.message(&places(2), &[])["pools"];
+            let pools = &json!(about.message(&places(2), &[]))["pools"];
             assert_eq!(pools[1]["status"], "None");
             json!([pools[0]["status"], pools[0]["progress"]["elapsed"]])
         };

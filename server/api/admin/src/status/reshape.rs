@@ -1,11 +1,12 @@
 //! The admin routes of `basalt admin reshape`.
 
+use basalt_admin_types::pools::PoolStatus;
 use basalt_cluster::reshape::ReshapeRequest;
 use basalt_config::topology::storage_class::StorageClasses;
 use basalt_encoding::admin::call::Parameters;
 use basalt_encoding::admin::error::{AdminError, Reason};
 use basalt_store::Result;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::ClusterStatus;
 
@@ -65,17 +66,16 @@ impl ClusterStatus {
         let mut status = self.reshaper.status().await?;
         if !status.is_null() {
             let pools = self.pools().await?;
-            let mut pools = pools.as_array().into_iter().flatten();
-            let leaving = pools.find(|pool| pool["sets"] == status["leavingSets"]);
-            status["leavingPool"] = leaving.cloned().unwrap_or_default();
+            let leaving = pools.iter().find(|pool| json!(pool.sets) == status["leavingSets"]);
+            status["leavingPool"] = json!(leaving);
         }
         Ok(status)
     }
 
     /// Tells the two pools of a reshape from those that the operator manages.
-    pub(super) fn mark_reshaped(&self, pools: &mut Value) {
+    pub(super) fn mark_reshaped(&self, pools: &mut [PoolStatus]) {
         let Some(plan) = self.reshaper.node.layout.reshape() else { return };
-        pools[plan.change.pool]["reshape"] = "old".into();
-        pools[plan.change.before.len()]["reshape"] = "new".into();
+        pools[plan.change.pool].reshape = Some("old".to_owned());
+        pools[plan.change.before.len()].reshape = Some("new".to_owned());
     }
 }

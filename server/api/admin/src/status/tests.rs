@@ -44,7 +44,7 @@ fn info(places: &DeploymentInventory, sets: &[SetState], nodes: &[NodeState]) ->
     let (deployment, region, used) = (DeploymentId(7), Some("eu-west-1"), used());
     let about =
         super::info::InfoInputs { nodes, deployment, region, used: Ok(&used), by_set: by_set() };
-    super::info::message(places, sets, &about)
+    json!(super::info::message(places, sets, &about))
 }
 
 /// Only the last set has objects. It also has rows of a deleted bucket.
@@ -62,7 +62,7 @@ fn each_set_reports_its_own_objects() {
     let fields = ["usage", "objectsCount", "versionsCount", "deleteMarkersCount"];
     assert_eq!(fields.map(|name| pool["0"][name].clone()), [0; 4]);
     assert_eq!(fields.map(|name| pool["1"][name].clone()), [700, 3, 7, 2]);
-    let healing = super::healing::message(&places(2), &sets(), &nodes, &by_set(), 9);
+    let healing = json!(super::healing::message(&places(2), &sets(), &nodes, &by_set(), 9));
     assert_eq!(healing["ScannedItemsCount"], 9);
     assert_eq!(healing["sets"][2]["total_objects"], 3);
 }
@@ -245,14 +245,14 @@ fn scanner_cycles_and_drives_are_reported_only_for_the_requested_nodes() {
 fn a_pool_is_named_by_its_argument_or_its_number() {
     assert_eq!(AdminRoute::of("GET", "/minio/admin/v3/pools/status"), AdminRoute::OfPool);
     let places = places(2);
-    let all = pools::message(&places, &sets(), None, WallMs(0));
+    let all = json!(pools::message(&places, &sets(), None, WallMs(0)));
     let named = |pool: &str, by_id: &str| {
         let pairs = [("pool", pool), ("by-id", by_id)]
             .map(|(name, value)| (name.to_owned(), value.to_owned()));
-        pools::named(&all.to_string(), &call::Parameters::new(pairs))
+        pools::named(&all.to_string(), &call::Parameters::new(pairs)).map(|pool| json!(pool))
     };
-    assert_eq!(named(&places.arguments[1], ""), Ok(all[1].to_string()));
-    assert_eq!(named("1", "true"), Ok(all[1].to_string()));
+    assert_eq!(named(&places.arguments[1], ""), Ok(all[1].clone()));
+    assert_eq!(named("1", "true"), Ok(all[1].clone()));
     for refused in [named("1", ""), named("2", "true"), named("", "")] {
         assert!(refused.expect_err("there is none").message.contains(&places.arguments[0]));
     }

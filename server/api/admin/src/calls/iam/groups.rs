@@ -1,15 +1,15 @@
 //! Admin calls for groups. Membership is stored in the user records.
 
+use basalt_admin_types::identities::GroupInfo;
 use basalt_encoding::admin::error::{AdminError, Reason};
 use basalt_encoding::date::iso;
 use basalt_iam::identity::{Group, IdentityUpdateError, User};
 use basalt_iam::policy::Action;
 use serde::Deserialize;
-use serde_json::json;
 
 use super::users::{self, no_such_user};
 use super::{Context, Result, check_name, parse, status, status_text};
-use crate::calls::listing::JsonItems;
+use crate::calls::listing::{JsonItems, json};
 
 #[derive(Deserialize)]
 struct UpdateMembersRequest {
@@ -130,14 +130,13 @@ pub(super) async fn info(context: &Context<'_>) -> Result<String> {
     let group = find(context, name).await?;
     let members = members_of(context, name).await?;
     members.iter().try_for_each(|member| context.memory.add_entry(member.len()))?;
-    let info = json!({
-        "name": name,
-        "status": status_text(group.enabled),
-        "members": members,
-        "policy": group.policies.join(","),
-        "updatedAt": iso(group.updated_ms),
-    });
-    Ok(info.to_string())
+    Ok(json(&GroupInfo {
+        name: name.to_owned(),
+        status: status_text(group.enabled).to_owned(),
+        members,
+        policy: group.policies.join(","),
+        updated_at: iso(group.updated_ms),
+    }))
 }
 
 pub(super) async fn list(context: &Context<'_>) -> Result<String> {

@@ -11,6 +11,7 @@ pub(super) mod list;
 pub(super) mod openid;
 pub(crate) mod temporary;
 
+use basalt_admin_types::access_keys::{CreatedKey, Credentials};
 use basalt_encoding::admin::error::{AdminError, Reason};
 use basalt_encoding::date::iso;
 use basalt_encoding::secret::{ACCESS_KEY_CHARACTERS, SECRET_CHARACTERS, Secret, random_text};
@@ -19,11 +20,11 @@ use basalt_iam::identity::{AccessKey, User};
 use basalt_iam::policy::{Action, Json};
 use basalt_iam::providers::FederatedUser;
 use serde::Deserialize;
-use serde_json::json;
 
 use super::policies::validate_identity_policy;
 use super::users::{check_access_key, check_secret};
 use super::{Context, Result, parse, status};
+use crate::calls::listing::json;
 
 const NAME_CHARACTERS_MAX: usize = 32;
 const DESCRIPTION_BYTES_MAX: usize = 256;
@@ -239,9 +240,8 @@ async fn make(
     }
     context.publish().await?;
     let expiration = iso(expires_ms.unwrap_or(0));
-    let credentials =
-        json!({"accessKey": access_key, "secretKey": secret, "expiration": expiration});
-    Ok(json!({ "credentials": credentials }).to_string())
+    let credentials = Credentials { access_key, secret_key: secret, expiration };
+    Ok(json(&CreatedKey { credentials }))
 }
 
 pub(super) fn no_such_parent(name: &str) -> AdminError {

@@ -1,15 +1,15 @@
 //! Admin calls for local users, each of whom has an access key, a secret key, policies and groups.
 
+use basalt_admin_types::identities::UserInfo;
 use basalt_encoding::admin::error::{AdminError, Reason};
 use basalt_encoding::date::iso;
 use basalt_encoding::secret::Secret;
 use basalt_iam::identity::{AccessKey, Sessions, User};
 use basalt_iam::policy::{USER_NAMES, is_user_name};
 use serde::Deserialize;
-use serde_json::{Value, json};
 
 use super::{Context, Result, parse, status, status_text};
-use crate::calls::listing::JsonItems;
+use crate::calls::listing::{JsonItems, json};
 
 const SECRET_CHARACTERS_MIN: usize = 8;
 
@@ -144,7 +144,7 @@ pub(super) async fn set_status(context: &Context<'_>) -> Result<()> {
 
 pub(super) async fn info(context: &Context<'_>) -> Result<String> {
     let user = find(context, context.parameters.one("accessKey")).await?;
-    Ok(user_info(&user).to_string())
+    Ok(json(&user_info(&user)))
 }
 
 pub(super) async fn list(context: &Context<'_>) -> Result<String> {
@@ -170,22 +170,19 @@ pub(super) fn no_such_user() -> AdminError {
     AdminError::because(Reason::NoSuchUser, "Specified user does not exist")
 }
 
-fn user_info(user: &User) -> Value {
-    let mut info = json!({
-        "status": status_text(user.enabled),
-        "updatedAt": iso(user.updated_ms),
-    });
-    if !user.policies.is_empty() {
-        info["policyName"] = user.policies.join(",").into();
+fn user_info(user: &User) -> UserInfo {
+    UserInfo {
+        status: status_text(user.enabled).to_owned(),
+        updated_at: iso(user.updated_ms),
+        policy_name: user.policies.join(","),
+        member_of: user.groups.clone(),
     }
-    if !user.groups.is_empty() {
-        info["memberOf"] = user.groups.clone().into();
-    }
-    info
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
@@ -222,12 +219,12 @@ mod tests {
     fn user_info_has_the_format_clients_expect() {
         let user = put(None, "longenough", "enabled", 0, 7).expect("a user");
         let at = "1970-01-01T00:00:00.000Z";
-        assert_eq!(user_info(&user), json!({"status": "enabled", "updatedAt": at}));
+        assert_eq!(json!(user_info(&user)), json!({"status": "enabled", "updatedAt": at}));
         let policies = vec!["a".to_owned(), "b".to_owned()];
         let user = User { enabled: false, policies, groups: vec!["g".into()], ..user };
         let expected = json!({
             "status": "disabled", "updatedAt": at, "policyName": "a,b", "memberOf": ["g"],
         });
-        assert_eq!(user_info(&user), expected);
+        assert_eq!(json!(user_info(&user)), expected);
     }
 }

@@ -2,46 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use basalt_admin_types::identities::{GroupMapping, PolicyEntities, PolicyMapping, UserMapping};
 use basalt_encoding::admin::call::Parameters;
 use basalt_encoding::date::iso;
 use basalt_iam::identity::{Group, User};
-use serde::Serialize;
 
 use crate::calls::iam::{Context, Result};
-
-#[derive(Debug, Default, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct EntitiesResponse {
-    timestamp: String,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    user_mappings: Vec<UserMapping>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    group_mappings: Vec<GroupMapping>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    policy_mappings: Vec<PolicyMapping>,
-}
-
-#[derive(Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct UserMapping {
-    user: String,
-    policies: Vec<String>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    member_of_mappings: Vec<GroupMapping>,
-}
-
-#[derive(Debug, PartialEq, Eq, Serialize)]
-struct GroupMapping {
-    group: String,
-    policies: Vec<String>,
-}
-
-#[derive(Debug, Default, PartialEq, Eq, Serialize)]
-struct PolicyMapping {
-    policy: String,
-    users: Vec<String>,
-    groups: Vec<String>,
-}
 
 pub(crate) async fn report(context: &Context<'_>) -> Result<String> {
     let (identities, asked) = (context.identities, context.parameters);
@@ -71,16 +37,12 @@ pub(crate) fn report_on(
     users: &[(String, User)],
     groups: &[(String, Group)],
 ) -> String {
-    let response = EntitiesResponse { timestamp: iso(context.now_ms), ..of(asked, users, groups) };
+    let response = PolicyEntities { timestamp: iso(context.now_ms), ..of(asked, users, groups) };
     serde_json::to_string(&response).expect("texts")
 }
 
 /// Without any name, the query covers all policies.
-fn of(
-    asked: &Parameters,
-    users: &[(String, User)],
-    groups: &[(String, Group)],
-) -> EntitiesResponse {
+fn of(asked: &Parameters, users: &[(String, User)], groups: &[(String, Group)]) -> PolicyEntities {
     let [of_users, of_groups, of_policies] =
         ["user", "group", "policy"].map(|name| asked.all(name).collect::<BTreeSet<&str>>());
     let asks_all = of_users.is_empty() && of_groups.is_empty() && of_policies.is_empty();
@@ -109,7 +71,7 @@ fn of(
     }
     let named =
         |(policy, of): (&str, PolicyMapping)| PolicyMapping { policy: policy.to_owned(), ..of };
-    EntitiesResponse {
+    PolicyEntities {
         timestamp: String::new(),
         user_mappings: users
             .iter()

@@ -2,17 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use basalt_admin_types::access_keys::{KeyInfo, UserKeys};
 use basalt_encoding::admin::error::{AdminError, Reason};
 use basalt_encoding::date::iso;
 use basalt_iam::identity::{AccessKey, SessionFilter, User};
 use basalt_iam::policy::{Action, DENIAL, Json, combined};
 use basalt_iam::providers::FederatedUser;
-use serde_json::{Value, json};
+use serde_json::value::RawValue;
 
 use super::{no_such_key, temporary};
 use crate::calls::iam::policies::{self, indented, read};
 use crate::calls::iam::{Context, Result, groups, users};
-use crate::calls::listing::{self, JsonItems};
+use crate::calls::listing::{JsonItems, json};
 
 const NO_POLICY: &str = "{\n \"Version\": \"\",\n \"Statement\": null\n}";
 
@@ -22,7 +23,7 @@ pub(crate) async fn service_account(context: &Context<'_>) -> Result<String> {
     let key =
         context.identities.read_even_if_locked::<AccessKey>(name).await?.ok_or_else(no_such_key)?;
     context.asking.check_about(&key.parent, Action::ListServiceAccounts)?;
-    Ok(whole(context, &key).await?.to_string())
+    Ok(json(&whole(context, &key).await?))
 }
 
 pub(crate) async fn access_key(context: &Context<'_>) -> Result<String> {
@@ -43,16 +44,16 @@ pub(crate) async fn access_key(context: &Context<'_>) -> Result<String> {
     };
     asking.check_about(&key.parent, Action::ListServiceAccounts)?;
     let mut info = whole(context, &key).await?;
-    info["accessKey"] = name.into();
-    info["userType"] = kind.into();
-    info["userProvider"] = "builtin".into();
-    Ok(info.to_string())
+    info.access_key = name.to_owned();
+    info.user_type = kind.to_owned();
+    info.user_provider = "builtin".to_owned();
+    Ok(json(&info))
 }
 
 /// `mc admin user sts info`.
 pub(crate) async fn temporary_key(context: &Context<'_>) -> Result<String> {
     let key = temporary::find(context, context.parameters.one("accessKey")).await?;
-    Ok(whole(context, &key.ok_or(Reason::NoSuchAccessKey)?).await?.to_string())
+    Ok(json(&whole(context, &key.ok_or(Reason::NoSuchAccessKey)?).await?))
 }
 
 pub(crate) async fn list(context: &Context<'_>) -> Result<String> {
@@ -155,51 +156,45 @@ pub(super) async fn keys_of(context: &Context<'_>, users: BTreeSet<String>) -> R
     let mut all = JsonItems::default();
     for (user, keys) in by_user {
         if with_empty || !keys.iter().all(JsonItems::is_empty) {
-            let (user, [keys, temporary]) =
-                (listing::json(&user), keys.map(JsonItems::into_list_or_null));
-            all.push_text(&format!(r#"{user}:{{"serviceAccounts":{keys},"stsKeys":{temporary}}}"#));
+            let list = |keys: JsonItems| RawValue::from_string(keys.into_list_or_null());
+            let [service_accounts, sts_keys] =
+                keys.map(|it| list(it).expect("it was written here"));
+            let keys = UserKeys { service_accounts, sts_keys };
+            all.push_text(&format!("{}:{}", json(&user), json(&keys)));
         }
     }
     Ok(all.into_object())
 }
 
-pub(super) fn short(name: &str, key: &AccessKey) -> Value {
-    let mut info = common(key);
-    info["accessKey"] = name.into();
-    info["expiration"] = iso(key.expires_ms.unwrap_or(0)).into();
-    info
+pub(super) fn short(name: &str, key: &AccessKey) -> KeyInfo {
+    let expiration = iso(key.expires_ms.unwrap_or(0));
+    KeyInfo { access_key: name.to_owned(), expiration, ..common(key) }
 }
 
-async fn whole(context: &Context<'_>, key: &AccessKey) -> Result<Value> {
-    let mut info = common(key);
+async fn whole(context: &Context<'_>, key: &AccessKey) -> Result<KeyInfo> {
     let policy = match (&key.policy, &key.federated_user) {
         (Some(document), _) => read(document),
         (None, Some(federated_user)) => of_federated_user(context, federated_user).await?,
         (None, None) => of_parent(context, &key.parent).await?,
     };
-    info["policy"] = match key.policy.is_none() && policy == combined([]) {
+    let policy = match key.policy.is_none() && policy == combined([]) {
         // MinIO's document for no policy. Tools compare it with the one they would set.
-        true => NO_POLICY.into(),
-        false => indented(&policy).into(),
+        true => NO_POLICY.to_owned(),
+        false => indented(&policy),
     };
-    if let Some(expires_ms) = key.expires_ms {
-        info["expiration"] = iso(expires_ms).into();
-    }
-    Ok(info)
+    let expiration = key.expires_ms.map(iso).unwrap_or_default();
+    Ok(KeyInfo { policy, expiration, ..common(key) })
 }
 
-fn common(key: &AccessKey) -> Value {
-    let mut info = json!({
-        "parentUser": key.parent,
-        "accountStatus": if key.enabled { "on" } else { "off" },
-        "impliedPolicy": key.policy.is_none(),
-    });
-    for (name, text) in [("name", &key.name), ("description", &key.description)] {
-        if !text.is_empty() {
-            info[name] = text.as_str().into();
-        }
+fn common(key: &AccessKey) -> KeyInfo {
+    KeyInfo {
+        parent_user: key.parent.clone(),
+        account_status: if key.enabled { "on" } else { "off" }.to_owned(),
+        implied_policy: key.policy.is_none(),
+        name: key.name.clone(),
+        description: key.description.clone(),
+        ..KeyInfo::default()
     }
-    info
 }
 
 /// The policy that applies to a key without its own.
