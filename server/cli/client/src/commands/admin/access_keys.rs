@@ -1,7 +1,10 @@
 //! `admin accesskey`, and its old name `admin user svcacct`.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use basalt_admin_types::access_keys::{CreatedKey, Credentials, KeyInfo, UserKeys};
+use basalt_admin_types::read;
 use basalt_encoding::date;
 use basalt_encoding::secret::{ACCESS_KEY_CHARACTERS, SECRET_CHARACTERS, random_text};
 use clap::{Args, Subcommand};
@@ -188,12 +191,11 @@ fn create(
         properties.secret_key.clone().unwrap_or_else(|| random_text(SECRET_CHARACTERS)).into();
     let created = remote
         .decrypted_json(&admin::call("PUT", "add-service-account").body(remote.encrypt(body)));
-    let created =
-        created.context(|| "cannot create the access key".to_owned())?["credentials"].take();
-    let (key, secret, expiry) =
-        (created["accessKey"].text(), created["secretKey"].text(), &created["expiration"]);
+    let created = created.context(|| "cannot create the access key".to_owned())?;
+    let Credentials { access_key: key, secret_key: secret, expiration: expiry } =
+        read::<CreatedKey>(&created).credentials;
     let text =
-        format!("Access Key: {key}\nSecret Key: {secret}\nExpiration: {}", expiry_text(expiry));
+        format!("Access Key: {key}\nSecret Key: {secret}\nExpiration: {}", expiry_text(&expiry));
     let fields = json!({
         "accessKey": key, "secretKey": secret, "accountStatus": "enabled", "expiration": expiry,
         "name": properties.name, "description": properties.description,
@@ -202,31 +204,28 @@ fn create(
     Ok(())
 }
 
-fn expiry_text(expiry: &Value) -> &str {
-    if date::parse_iso(expiry.text()).is_some_and(|ms| ms > 0) {
-        expiry.text()
-    } else {
-        "no-expiry"
-    }
+fn expiry_text(expiry: &str) -> &str {
+    if date::parse_iso(expiry).is_some_and(|ms| ms > 0) { expiry } else { "no-expiry" }
 }
 
 fn show(session: &Session, Named { alias, name }: &Named, is_policy_only: bool) -> Result<()> {
     let call = admin::call("GET", "info-service-account").query("accessKey", name);
     let key = session.remote(alias)?.decrypted_json(&call);
     let mut key = key.context(|| format!("cannot read the access key `{name}`"))?;
-    let policy: Value = serde_json::from_str(key["policy"].text()).unwrap_or_default();
+    let info: KeyInfo = read(&key);
+    let policy: Value = serde_json::from_str(&info.policy).unwrap_or_default();
     if is_policy_only {
         session.output.print(&policy, format!("{policy:#}"));
         return Ok(());
     }
     let lines = [
         ("AccessKey", name.as_str()),
-        ("ParentUser", key["parentUser"].text()),
-        ("Status", key["accountStatus"].text()),
-        ("Name", key["name"].text()),
-        ("Description", key["description"].text()),
-        ("Policy", if key["impliedPolicy"] == true { "implied" } else { "embedded" }),
-        ("Expiration", expiry_text(&key["expiration"])),
+        ("ParentUser", &info.parent_user),
+        ("Status", &info.account_status),
+        ("Name", &info.name),
+        ("Description", &info.description),
+        ("Policy", if info.implied_policy { "implied" } else { "embedded" }),
+        ("Expiration", expiry_text(&info.expiration)),
     ];
     let text = lines.map(|(label, value)| format!("{label}: {value}")).join("\n");
     (key["accessKey"], key["policy"]) = (name.as_str().into(), policy);
@@ -255,15 +254,12 @@ impl List {
             }
             users => users,
         };
-        for (user, keys) in users
-            .context(|| "cannot list the access keys".to_owned())?
-            .as_object()
-            .into_iter()
-            .flatten()
-        {
-            let (permanent, temporary) = (&keys["serviceAccounts"], &keys["stsKeys"]);
+        let users = users.context(|| "cannot list the access keys".to_owned())?;
+        for (user, keys) in read::<BTreeMap<String, UserKeys<Value>>>(&users) {
+            let (permanent, temporary) = (&keys.service_accounts, &keys.sts_keys);
             let line = |key: &Value| {
-                format!("{}, expires: {}", key["accessKey"].text(), expiry_text(&key["expiration"]))
+                let KeyInfo { access_key, expiration, .. } = read(key);
+                format!("{access_key}, expires: {}", expiry_text(&expiration))
             };
             if spelling == Spelling::ServiceAccount {
                 permanent

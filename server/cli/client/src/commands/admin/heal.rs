@@ -2,13 +2,16 @@
 
 use std::time::{Duration, Instant};
 
+use basalt_admin_types::heal::{HealItem, HealPage, HealStart, HealStatus, ItemDrive};
+use basalt_admin_types::read;
 use clap::Args;
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::info::drive_problem;
 use crate::error::{Context, Error, Result};
 use crate::location::RemotePath;
-use crate::output::{Field, without_empty};
+use crate::output::without_empty;
 use crate::remote::{Remote, admin};
 use crate::session::Session;
 use crate::units::{readable_duration, size};
@@ -67,18 +70,16 @@ impl Heal {
             "recursive": self.recursive, "dryRun": self.dry_run, "scanMode": scan_mode,
             "updateParity": self.update_parity,
         });
-        let started = path.remote.json(&call.clone().body(options.to_string()))?;
+        let started: HealStart = read(&path.remote.json(&call.clone().body(options.to_string()))?);
         let (call, mut totals) =
-            (call.query("clientToken", started["clientToken"].text()), Totals::default());
+            (call.query("clientToken", started.client_token), Totals::default());
         loop {
-            let state = path.remote.json(&call)?;
-            state["Items"].items().iter().for_each(|item| totals.add(session, item));
-            match state["Summary"].text() {
+            let page: HealPage = read(&path.remote.json(&call)?);
+            page.items.iter().for_each(|item| totals.add(session, item));
+            match page.summary.as_str() {
                 "finished" => break,
-                "stopped" => {
-                    return Err(Error::new(state["Detail"].text(), "run the command again"));
-                }
-                _ if state["Items"].items().is_empty() => std::thread::sleep(POLL_INTERVAL),
+                "stopped" => return Err(Error::new(page.detail, "run the command again")),
+                _ if page.items.is_empty() => std::thread::sleep(POLL_INTERVAL),
                 _ => {}
             }
         }
@@ -123,61 +124,64 @@ impl Heal {
 }
 
 impl Totals {
-    fn add(&mut self, session: &Session, item: &Value) {
-        let [before, after] = ["before", "after"].map(|when| health(item, &item[when]["drives"]));
-        let is_healed = u64::from(after["online"].number() > before["online"].number());
+    fn add(&mut self, session: &Session, item: &HealItem) {
+        let [before, after] = [&item.before, &item.after].map(|it| health(item, &it.drives));
+        let is_healed = u64::from(after.online > before.online);
         (self.items, self.items_healed) = (self.items + 1, self.items_healed + is_healed);
-        if item["type"] == "object" {
+        if item.kind == "object" {
             (self.objects, self.objects_healed) =
                 (self.objects + 1, self.objects_healed + is_healed);
-            self.objects_degraded += u64::from(after["color"] != "green");
-            self.objects_recoded += u64::from(item["recoded"] == true);
-            self.objects_failed += u64::from(!item["detail"].text().is_empty());
-            self.bytes += item["objectSize"].number();
+            self.objects_degraded += u64::from(after.color != "green");
+            self.objects_recoded += u64::from(item.recoded == Some(true));
+            self.objects_failed += u64::from(!item.detail.is_empty());
+            self.bytes += item.object_size.unwrap_or(0).max(0) as u64;
         }
-        let (name, detail) =
-            (format!("{}/{}", item["bucket"].text(), item["object"].text()), item["detail"].text());
-        let text = format!(
-            "[{:<6} -> {:>6}] {name} {detail}",
-            before["color"].text(),
-            after["color"].text()
-        );
+        let (name, detail) = (format!("{}/{}", item.bucket, item.object), &item.detail);
+        let text = format!("[{:<6} -> {:>6}] {name} {detail}", before.color, after.color);
         let fields = json!({
-            "type": item["type"], "name": name, "before": before, "after": after, "size": item["objectSize"], "detail": detail,
+            "type": item.kind, "name": name, "before": before, "after": after, "size": item.object_size, "detail": detail,
         });
         session.output.success(without_empty(fields), text.trim_end());
     }
 }
 
+#[derive(Serialize)]
+struct Health<'a> {
+    color: &'static str,
+    online: usize,
+    offline: usize,
+    missing: usize,
+    corrupted: usize,
+    drives: &'a Value,
+}
+
 /// Green has all its shards, yellow can lose more, red can lose no more, and grey cannot be read.
-fn health(item: &Value, drives: &Value) -> Value {
-    let count =
-        |state: &str| drives.items().iter().filter(|drive| drive["state"] == state).count() as u64;
-    let (online, all) = (count("ok"), drives.items().len() as u64);
-    let needed =
-        if item["type"] == "object" { item["dataBlocks"].number() } else { all.div_ceil(2) };
+fn health<'a>(item: &HealItem, drives: &'a Value) -> Health<'a> {
+    let states: Vec<ItemDrive> = read(drives);
+    let [online, offline, missing, corrupted] = ["ok", "offline", "missing", "corrupt"]
+        .map(|state| states.iter().filter(|drive| drive.state == state).count());
+    let (all, data_shards) = (states.len(), item.data_blocks.unwrap_or(0).into());
+    let needed = if item.kind == "object" { data_shards } else { all.div_ceil(2) };
     let color = match online {
         // An empty object has no shards.
-        0 if all == 0 && item["detail"].text().is_empty() => "green",
+        0 if all == 0 && item.detail.is_empty() => "green",
         _ if online < needed.max(1) => "grey",
         _ if online == all => "green",
         _ if online > needed => "yellow",
         _ => "red",
     };
-    json!({
-        "color": color, "online": online, "offline": count("offline"), "missing": count("missing"),
-        "corrupted": count("corrupt"), "drives": drives,
-    })
+    Health { color, online, offline, missing, corrupted, drives }
 }
 
 fn show_drives(session: &Session, remote: &Remote) -> Result<()> {
-    let state = remote.json(&admin::call("POST", "background-heal/status"))?;
-    let drives = state["sets"].items().iter().flat_map(|set| set["disks"].items());
-    let nodes = state["offline_nodes"].texts().into_iter().map(|node| format!("{node}: offline"));
+    let document = remote.json(&admin::call("POST", "background-heal/status"))?;
+    let status: HealStatus = read(&document);
+    let drives = status.sets.iter().flat_map(|set| &set.disks);
+    let nodes = status.offline_nodes.iter().map(|node| format!("{node}: offline"));
     let mut lines = Vec::from_iter(nodes.chain(drives.filter_map(drive_problem)));
-    if state["HealDisks"].items().is_empty() {
+    if status.healing_drives.is_empty() {
         lines.push("No drive is healing.".to_owned());
     }
-    session.output.success(json!({ "HealInfo": state }), lines.join("\n"));
+    session.output.success(json!({ "HealInfo": document }), lines.join("\n"));
     Ok(())
 }

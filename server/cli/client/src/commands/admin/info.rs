@@ -2,11 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use basalt_admin_types::drives::Drive;
+use basalt_admin_types::info::{Server, ServerInfo};
+use basalt_admin_types::read;
 use clap::Args;
-use serde_json::{Value, json};
+use serde_json::json;
 
+use super::pools::progress;
 use crate::error::{Context, Result};
-use crate::output::{Field, table};
+use crate::output::table;
 use crate::remote::admin;
 use crate::session::Session;
 use crate::units::{count, readable_duration, size};
@@ -22,100 +26,80 @@ pub(crate) struct Info {
 impl Info {
     pub(crate) fn run(self, session: &Session) -> Result<()> {
         let info = session.remote(&self.alias)?.json(&admin::call("GET", "info"));
-        let info = info.context(|| format!("cannot get the state of `{}`", self.alias))?;
-        let servers = info["servers"].items().iter().filter(|server| {
-            !self.offline
-                || server["state"] != "online"
-                || !server["drives"].items().iter().all(is_online)
+        let document = info.context(|| format!("cannot get the state of `{}`", self.alias))?;
+        let info: ServerInfo = read(&document);
+        let servers = info.servers.iter().filter(|server| {
+            !self.offline || server.state != "online" || !server.drives.iter().all(is_online)
         });
         let mut text: String = servers.map(node).collect();
         text += &format!("{}\n\n", pools(&info));
-        if let [_, ..] = info["sqsARN"].texts()[..] {
-            text += &format!("Event targets: {}\n", info["sqsARN"].texts().join(" "));
+        if let Some(targets @ [_, ..]) = info.event_targets.as_deref() {
+            text += &format!("Event targets: {}\n", targets.join(" "));
         }
         let [buckets, objects, versions] =
-            [("buckets", "Bucket"), ("objects", "Object"), ("versions", "Version")]
-                .map(|(member, noun)| count(info[member]["count"].number(), noun));
-        text += &format!(
-            "{} Used, {buckets}, {objects}, {versions}\n",
-            size(info["usage"]["size"].number())
-        );
-        let backend = &info["backend"];
+            [(info.buckets, "Bucket"), (info.objects, "Object"), (info.versions, "Version")]
+                .map(|(figure, noun)| count(figure.count, noun));
+        text += &format!("{} Used, {buckets}, {objects}, {versions}\n", size(info.usage.size));
+        let backend = info.backend;
         let [online, offline] =
-            ["onlineDisks", "offlineDisks"].map(|it| count(backend[it].number(), "drive"));
-        text += &format!(
-            "{online} online, {offline} offline, EC:{}",
-            backend["standardSCParity"].number()
-        );
-        for (_, warning) in info["warnings"].as_object().into_iter().flatten() {
-            text += &format!("\nWarning: {}", warning.text());
-        }
-        session.output.success(json!({ "info": info }), text);
+            [backend.online_disks, backend.offline_disks].map(|it| count(it as u64, "drive"));
+        text += &format!("{online} online, {offline} offline, EC:{}", backend.standard_parity);
+        text.extend(info.warnings.values().map(|warning| format!("\nWarning: {warning}")));
+        session.output.success(json!({ "info": document }), text);
         Ok(())
     }
 }
 
-fn is_online(drive: &Value) -> bool {
-    drive["state"] == "ok"
+fn is_online(drive: &Drive) -> bool {
+    drive.state == "ok"
 }
 
-fn node(server: &Value) -> String {
-    let (drives, mut text) = (server["drives"].items(), format!("{}\n", server["endpoint"].text()));
-    if server["state"] == "online" {
-        let peers = Vec::from_iter(server["network"].as_object().into_iter().flatten());
-        let reached = peers.iter().filter(|(_, state)| *state == "online").count();
-        text += &format!("   Uptime: {}\n", readable_duration(server["uptime"].number()));
-        text += &format!("   Version: {}\n", server["version"].text());
-        text += &format!("   Network: {reached}/{} OK\n", peers.len());
+fn node(server: &Server) -> String {
+    let (drives, mut text) = (&server.drives, format!("{}\n", server.endpoint));
+    if server.state == "online" {
+        let reached = server.network.values().filter(|state| *state == "online").count();
+        text += &format!("   Uptime: {}\n", readable_duration(server.uptime.unwrap_or(0)));
+        text += &format!("   Version: {}\n", server.version.as_deref().unwrap_or_default());
+        text += &format!("   Network: {reached}/{} OK\n", server.network.len());
     } else {
-        text += &format!("   Uptime: {}\n", server["state"].text());
+        text += &format!("   Uptime: {}\n", server.state);
     }
-    text += &format!(
-        "   Drives: {}/{} OK\n",
-        drives.iter().filter(|it| is_online(it)).count(),
-        drives.len()
-    );
-    let problems = drives.iter().filter(|_| server["state"] == "online").filter_map(drive_problem);
+    let online = drives.iter().filter(|it| is_online(it)).count();
+    text += &format!("   Drives: {online}/{} OK\n", drives.len());
+    let problems = drives.iter().filter(|_| server.state == "online").filter_map(drive_problem);
     text.extend(problems.map(|problem| format!("     {problem}\n")));
     text + "\n"
 }
 
 /// A line about a drive that is offline, damaged or healing.
-pub(super) fn drive_problem(drive: &Value) -> Option<String> {
-    let (name, healing) = (drive["endpoint"].text(), &drive["heal_info"]);
-    let [done, all] = ["bytes_done", "objects_total_size"].map(|it| healing[it].number());
-    match (is_online(drive), drive["healing"] == true) {
-        (true, false) => None,
-        (true, true) if all == 0 => Some(format!("{name}: healing")),
-        (true, true) => {
-            let [began, last] = ["started", "last_update"]
-                .map(|it| basalt_encoding::date::parse_iso(healing[it].text()));
-            let seconds = last.unwrap_or(0).saturating_sub(began.unwrap_or(0)) / 1000;
-            Some(format!(
-                "{name}: healing, {}",
-                super::pools::progress(done, all.saturating_sub(done), seconds)
-            ))
+pub(super) fn drive_problem(drive: &Drive) -> Option<String> {
+    let name = &drive.endpoint;
+    match &drive.heal_info {
+        _ if !is_online(drive) => Some(format!("{name}: {}", drive.state)),
+        _ if drive.healing != Some(true) => None,
+        Some(healing) if healing.objects_total_size > 0 => {
+            let [began, last] = [&healing.started, &healing.last_update]
+                .map(|it| basalt_encoding::date::parse_iso(it).unwrap_or(0));
+            let left = healing.objects_total_size.saturating_sub(healing.bytes_done);
+            let seconds = last.saturating_sub(began) / 1000;
+            Some(format!("{name}: healing, {}", progress(healing.bytes_done, left, seconds)))
         }
-        (false, _) => Some(format!("{name}: {}", drive["state"].text())),
+        _ => Some(format!("{name}: healing")),
     }
 }
 
 /// The space is that of the online drives, with parity.
-fn pools(info: &Value) -> String {
-    let mut space = BTreeMap::<u64, [u64; 2]>::new();
-    for drive in info["servers"].items().iter().flat_map(|server| server["drives"].items()) {
-        let [used, all] = space.entry(drive["pool_index"].number()).or_default();
-        (*used, *all) = (*used + drive["usedspace"].number(), *all + drive["totalspace"].number());
+fn pools(info: &ServerInfo) -> String {
+    let mut space = BTreeMap::<usize, [u64; 2]>::new();
+    for drive in info.servers.iter().flat_map(|server| &server.drives) {
+        let [used, all] = space.entry(drive.pool_index).or_default();
+        *used += drive.usedspace.unwrap_or(0);
+        *all += drive.totalspace.unwrap_or(0);
     }
     let rows = space.into_iter().map(|(pool, [used, all])| {
-        let of_pool = |member: &str| info["backend"][member][pool as usize].number().to_string();
-        [
-            (pool + 1).to_string(),
-            size(used),
-            size(all),
-            of_pool("totalSets"),
-            of_pool("totalDrivesPerSet"),
-        ]
+        let [sets, drives] = [&info.backend.total_sets, &info.backend.total_drives_per_set]
+            .map(|by_pool| by_pool.get(pool).unwrap_or(&0).to_string());
+        [(pool + 1).to_string(), size(used), size(all), sets, drives]
     });
     let head =
         ["POOL", "RAW USED", "RAW CAPACITY", "ERASURE SETS", "DRIVES PER SET"].map(str::to_owned);

@@ -1,12 +1,14 @@
 //! `admin policy`
 
+use basalt_admin_types::identities::PolicyEntities;
+use basalt_admin_types::read;
 use clap::{ArgGroup, Args, Subcommand};
 use serde_json::{Value, json};
 
 use super::users::Named;
 use crate::error::{Context, Error, Result, unless};
 use crate::input::read_policy_text;
-use crate::output::{Field, without_empty};
+use crate::output::without_empty;
 use crate::remote::{Remote, admin};
 use crate::session::Session;
 
@@ -116,7 +118,7 @@ impl Command {
                     call.queries("user", user).queries("group", group).queries("policy", policy);
                 let result = session.remote(&alias)?.decrypted_json(&call);
                 let result = result.context(|| "cannot list who has which policies".to_owned())?;
-                session.output.success(json!({ "result": result }), mappings(&result));
+                session.output.success(json!({ "result": result }), mappings(read(&result)));
             }
             Self::Set { alias, policies, entity } => {
                 let named =
@@ -167,25 +169,20 @@ impl Attachment {
     }
 }
 
-fn mappings(result: &Value) -> String {
+fn mappings(entities: PolicyEntities) -> String {
     let mut lines = Vec::new();
-    for (kind, lists) in
-        [("user", &["policies"][..]), ("group", &["policies"]), ("policy", &["users", "groups"])]
-    {
-        for mapping in result[format!("{kind}Mappings")].items() {
-            lines.push(format!("{kind} {}", mapping[kind].text()));
-            lines.extend(
-                lists.iter().map(|list| format!("  {list}: {}", mapping[list].texts().join(", "))),
-            );
-            let groups = mapping["memberOfMappings"].items().iter();
-            lines.extend(groups.map(|it| {
-                format!(
-                    "  from group {}: {}",
-                    it["group"].text(),
-                    it["policies"].texts().join(", ")
-                )
-            }));
+    for it in entities.user_mappings {
+        lines.push(format!("user {}\n  policies: {}", it.user, it.policies.join(", ")));
+        for it in it.member_of_mappings {
+            lines.push(format!("  from group {}: {}", it.group, it.policies.join(", ")));
         }
+    }
+    for it in entities.group_mappings {
+        lines.push(format!("group {}\n  policies: {}", it.group, it.policies.join(", ")));
+    }
+    for it in entities.policy_mappings {
+        let (users, groups) = (it.users.join(", "), it.groups.join(", "));
+        lines.push(format!("policy {}\n  users: {users}\n  groups: {groups}", it.policy));
     }
     lines.join("\n")
 }

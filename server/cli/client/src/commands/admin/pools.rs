@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use basalt_admin_types::pools::{PoolRebalance, PoolStatus, RebalanceProgress, RebalanceStatus};
+use basalt_admin_types::read;
 use basalt_encoding::date;
 use clap::Subcommand;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::error::{Context, Result};
 use crate::output::{Field, table};
@@ -59,73 +61,62 @@ impl Decommission {
                 let call =
                     admin::call("GET", if pool.is_some() { "pools/status" } else { "pools/list" });
                 let pools = session.remote(&alias)?.json(&call.queries("pool", pool));
-                let pools = pools.context(|| format!("cannot list the pools of `{alias}`"))?;
+                let document = pools.context(|| format!("cannot list the pools of `{alias}`"))?;
+                let pools: Vec<PoolStatus> = read(&document);
                 let head = ["POOL", "DRIVES", "USED", "STATUS"].map(str::to_owned);
-                let rows = [head].into_iter().chain(pools.items().iter().map(decommission_row));
-                let obstacles = pools.items().iter().map(|pool| &pool["decommissionInfo"]);
-                session
-                    .output
-                    .print(&pools, with_obstacles(table(&Vec::from_iter(rows)), obstacles));
+                let rows = [head].into_iter().chain(pools.iter().map(decommission_row));
+                let obstacles = pools.iter().flat_map(|pool| &pool.decommission_info.obstacle);
+                let text = with_obstacles(table(&Vec::from_iter(rows)), obstacles);
+                session.output.print(&document, text);
                 Ok(())
             }
         }
     }
 }
 
-fn decommission_row(pool: &Value) -> [String; 4] {
-    let (used, all) = (used_bytes(pool), pool["decommissionInfo"]["totalSize"].number());
-    let (number, name) = ((pool["id"].number() + 1).to_string(), pool["cmdline"].text().to_owned());
-    [number, name, format!("{} of {}", size(used), size(all)), decommission_status(pool)]
+fn decommission_row(pool: &PoolStatus) -> [String; 4] {
+    let used = format!("{} of {}", size(used_bytes(pool)), size(pool.decommission_info.total_size));
+    [(pool.id + 1).to_string(), pool.cmdline.clone(), used, decommission_status(pool)]
 }
 
-fn used_bytes(pool: &Value) -> u64 {
-    let info = &pool["decommissionInfo"];
-    // `currentSize` is the free space.
-    info["totalSize"].number().saturating_sub(info["currentSize"].number())
+fn used_bytes(pool: &PoolStatus) -> u64 {
+    pool.decommission_info.total_size.saturating_sub(pool.decommission_info.current_size)
 }
 
-pub(super) fn decommission_status(pool: &Value) -> String {
-    let info = &pool["decommissionInfo"];
-    let began_ms = date::parse_iso(info["startTime"].text()).filter(|ms| *ms > 0);
+pub(super) fn decommission_status(pool: &PoolStatus) -> String {
+    let info = &pool.decommission_info;
+    let began_ms = date::parse_iso(&info.start_time).filter(|ms| *ms > 0);
     let mut status = match began_ms {
-        _ if info["complete"] == true => "Complete".to_owned(),
-        _ if info["canceled"] == true => "Canceled".to_owned(),
-        _ if info["failed"] == true => "Failed".to_owned(),
+        _ if info.complete => "Complete".to_owned(),
+        _ if info.canceled => "Canceled".to_owned(),
+        _ if info.failed => "Failed".to_owned(),
         None => "Active".to_owned(),
         Some(began_ms) => {
             let seconds =
-                date::parse_iso(pool["lastUpdate"].text()).unwrap_or(0).saturating_sub(began_ms)
-                    / 1000;
-            let left = info["bytesLeft"].as_u64().unwrap_or(used_bytes(pool));
-            let done = info["bytesDecommissioned"].number();
-            let bytes = match info["stalled"] == true {
+                date::parse_iso(&pool.last_update).unwrap_or(0).saturating_sub(began_ms) / 1000;
+            let left = info.bytes_left.unwrap_or(used_bytes(pool));
+            let done = info.bytes_decommissioned;
+            let bytes = match info.stalled == Some(true) {
                 true => format!("{}, nothing is moving", progress(done, left, 0)),
                 false => progress(done, left, seconds),
             };
-            format!(
-                "Draining: {bytes}; {} moved",
-                count(info["objectsDecommissioned"].number(), "key")
-            )
+            format!("Draining: {bytes}; {} moved", count(info.objects_decommissioned, "key"))
         }
     };
-    if let failed @ 1.. = info["objectsDecommissionedFailed"].number() {
+    if let failed @ 1.. = info.objects_decommissioned_failed {
         status += &format!("; {} failed, see the server's log", count(failed, "object"));
     }
-    status + &lost_versions(info).map(|it| format!("; {it}")).unwrap_or_default()
+    status + &lost_versions(info.versions_lost).map(|it| format!("; {it}")).unwrap_or_default()
 }
 
-pub(super) fn lost_versions(info: &Value) -> Option<String> {
-    let lost = info["versionsLost"].number();
-    (lost > 0).then(|| format!("{} moved as lost, see the server's log", count(lost, "version")))
+pub(super) fn lost_versions(lost: Option<u64>) -> Option<String> {
+    let lost = lost.filter(|lost| *lost > 0)?;
+    Some(format!("{} moved as lost, see the server's log", count(lost, "version")))
 }
 
-/// Appends a line for each obstacle that the `entries` name.
-pub(super) fn with_obstacles<'a>(
-    text: String,
-    entries: impl IntoIterator<Item = &'a Value>,
-) -> String {
-    let obstacles =
-        BTreeSet::from_iter(entries.into_iter().filter_map(|it| it["obstacle"].as_str()));
+/// Appends a line for each distinct obstacle.
+fn with_obstacles<'a>(text: String, obstacles: impl Iterator<Item = &'a String>) -> String {
+    let obstacles = BTreeSet::from_iter(obstacles);
     obstacles.into_iter().fold(text, |text, obstacle| format!("{text}\nObstacle: {obstacle}"))
 }
 
@@ -150,9 +141,10 @@ impl Rebalance {
                 let status =
                     status.context(|| format!("cannot get the rebalance status of `{alias}`"))?;
                 let head = ["POOL", "USED", "STATUS"].map(str::to_owned);
-                let rows =
-                    [head].into_iter().chain(status["pools"].items().iter().map(rebalance_row));
-                let text = with_obstacles(table(&Vec::from_iter(rows)), status["pools"].items());
+                let RebalanceStatus { pools, .. } = read(&status);
+                let rows = [head].into_iter().chain(pools.iter().map(rebalance_row));
+                let obstacles = pools.iter().flat_map(|pool| &pool.obstacle);
+                let text = with_obstacles(table(&Vec::from_iter(rows)), obstacles);
                 session.output.print(&status, text);
                 return Ok(());
             }
@@ -176,21 +168,19 @@ impl Rebalance {
     }
 }
 
-fn rebalance_row(pool: &Value) -> [String; 3] {
-    let [objects, bytes, elapsed, eta] =
-        ["objects", "bytes", "elapsed", "eta"].map(|it| pool["progress"][it].number());
+fn rebalance_row(pool: &PoolRebalance) -> [String; 3] {
+    let RebalanceProgress { objects, bytes, elapsed, eta, .. } = pool.progress.unwrap_or_default();
     let rate = size(bytes / (elapsed / NANOS_PER_SECOND).max(1));
     let moved = format!("moved {}, {}, {rate}/s", count(objects, "object"), size(bytes));
-    let status = match pool["status"].text() {
+    let status = match pool.status.as_str() {
         "None" => "has nothing to move".to_owned(),
         "Started" if eta > 0 => {
             format!("Started: {moved}, {} left", readable_duration(eta / NANOS_PER_SECOND))
         }
         status => format!("{status}: {moved}"),
     };
-    let status = status + &lost_versions(pool).map(|it| format!("; {it}")).unwrap_or_default();
-    let used = format!("{:.1}%", 100.0 * pool["used"].as_f64().unwrap_or(0.0));
-    [(pool["id"].number() + 1).to_string(), used, status]
+    let lost = lost_versions(pool.versions_lost).map(|it| format!("; {it}")).unwrap_or_default();
+    [(pool.id + 1).to_string(), format!("{:.1}%", 100.0 * pool.used), status + &lost]
 }
 
 #[cfg(test)]
@@ -200,7 +190,7 @@ mod tests {
     #[test]
     fn a_stalled_decommission_has_no_rate_and_no_time() {
         let status = |stalled: bool| {
-            decommission_status(&json!({
+            decommission_status(&read(&json!({
                 "lastUpdate": "2027-01-01T00:00:10.000Z",
                 "decommissionInfo": {
                     "startTime": "2027-01-01T00:00:00.000Z",
@@ -209,7 +199,7 @@ mod tests {
                     "objectsDecommissioned": 7,
                     "stalled": stalled,
                 },
-            }))
+            })))
         };
         let (moving, stalled) = (status(false), status(true));
         assert!(moving.contains("/s, 30s left") && moving.ends_with("7 keys moved"), "{moving}");

@@ -1,5 +1,7 @@
 //! `admin reshape`.
 
+use basalt_admin_types::pools::PoolStatus;
+use basalt_admin_types::read;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
@@ -158,11 +160,11 @@ fn status_text(status: &Value) -> String {
         format!("Reshape from `{}` to `{}`: {phase}", status["from"].text(), status["to"].text()),
         command_line(&status["commandLine"]),
     ];
-    let progress = Some(decommission_status(&status["leavingPool"]));
-    let info = &status["leavingPool"]["decommissionInfo"];
-    lines.extend(progress.filter(|it| it.starts_with("Draining")).or_else(|| lost_versions(info)));
-    let obstacles =
-        [&status["waitingFor"], &info["obstacle"]].into_iter().filter_map(Value::as_str);
+    let pool: PoolStatus = read(&status["leavingPool"]);
+    let (progress, info) = (Some(decommission_status(&pool)), pool.decommission_info);
+    let lost = lost_versions(info.versions_lost);
+    lines.extend(progress.filter(|it| it.starts_with("Draining")).or(lost));
+    let obstacles = status["waitingFor"].as_str().into_iter().chain(info.obstacle.as_deref());
     lines.extend(obstacles.map(|obstacle| format!("Obstacle: {obstacle}")));
     let nodes = status["nodes"].items().iter();
     lines.extend(nodes.map(|it| format!("{}: {}", it["node"].text(), it["action"].text())));

@@ -3,11 +3,14 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use basalt_admin_types::info::ServerInfo;
+use basalt_admin_types::read;
+use basalt_admin_types::service::ServiceResult;
 use clap::{Args, Subcommand};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::error::{Context, Error, Result};
-use crate::output::{Field, note};
+use crate::output::note;
 use crate::remote::{Remote, admin};
 use crate::session::Session;
 
@@ -52,8 +55,8 @@ impl Command {
         let failed = || format!("cannot {action} `{alias}`");
         let result = remote.json(&call.query("dry-run", dry_run)).context(failed)?;
         let mut nodes = BTreeSet::new();
-        for node in result["results"].items() {
-            match (node["host"].text(), node["err"].text()) {
+        for node in read::<ServiceResult>(&result).results {
+            match (node.host, node.err.as_deref().unwrap_or_default()) {
                 (host, "") => drop(nodes.insert(host)),
                 (host, error) => session.output.warn(&Error::new(format!("{host}: {error}"), "")),
             }
@@ -76,7 +79,7 @@ impl Command {
 fn await_restart(
     session: &Session,
     remote: &Remote,
-    mut nodes: BTreeSet<&str>,
+    mut nodes: BTreeSet<String>,
     began: Instant,
 ) -> Result<()> {
     let (all, mut last_progress) = (nodes.len(), Instant::now());
@@ -88,8 +91,7 @@ fn await_restart(
         }
         std::thread::sleep(POLL_INTERVAL);
         let seconds = began.elapsed().as_secs();
-        let info: Value = match remote.send_once(&admin::call("GET", "info").timeout(POLL_TIMEOUT))
-        {
+        let info = match remote.send_once(&admin::call("GET", "info").timeout(POLL_TIMEOUT)) {
             Ok(answer) => serde_json::from_slice(&answer.body).map_err(Error::unexpected)?,
             Err(error) if error.status() == Some(403) => {
                 note("note: not waiting for the restart, because that needs admin:ServerInfo");
@@ -97,12 +99,9 @@ fn await_restart(
             }
             Err(_) => continue,
         };
-        let is_new =
-            |server: &&Value| server["state"] == "online" && server["uptime"].number() < seconds;
-        for name in
-            info["servers"].items().iter().filter(is_new).map(|server| server["endpoint"].text())
-        {
-            if nodes.remove(name) {
+        for server in read::<ServerInfo>(&info).servers {
+            let (name, uptime) = (server.endpoint, server.uptime.unwrap_or(0));
+            if server.state == "online" && uptime < seconds && nodes.remove(&name) {
                 last_progress = Instant::now();
                 if all > 1 && !session.output.is_json {
                     note(&format!("{name} has restarted ({} of {all})", all - nodes.len()));

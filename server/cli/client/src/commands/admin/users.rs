@@ -1,7 +1,9 @@
 //! `admin user` and `admin group`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use basalt_admin_types::identities::{GroupInfo, UserInfo};
+use basalt_admin_types::read;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
@@ -109,10 +111,9 @@ impl User {
                 let remote = session.remote(&alias)?;
                 let user = user_info(&remote, &name)?;
                 let (status, policies, groups) =
-                    (user["status"].text(), user["policyName"].text(), user["memberOf"].texts());
+                    (&user.status, &user.policy_name, user.member_of.join(" "));
                 let text = format!(
-                    "AccessKey: {name}\nStatus: {status}\nPolicyName: {policies}\nMemberOf: [{}]",
-                    groups.join(" ")
+                    "AccessKey: {name}\nStatus: {status}\nPolicyName: {policies}\nMemberOf: [{groups}]"
                 );
                 session.output.success(user_fields(&remote, &name, &user), text);
                 Ok(())
@@ -125,40 +126,38 @@ impl User {
     }
 }
 
-fn user_info(remote: &Remote, name: &str) -> Result<Value> {
+fn user_info(remote: &Remote, name: &str) -> Result<UserInfo> {
     let user = remote.json(&admin::call("GET", "user-info").query("accessKey", name));
-    user.context(|| format!("cannot read the user `{name}`"))
+    user.map(|it| read(&it)).context(|| format!("cannot read the user `{name}`"))
 }
 
-fn group_info(remote: &Remote, name: &str) -> Result<Value> {
+fn group_info(remote: &Remote, name: &str) -> Result<GroupInfo> {
     let group = remote.json(&admin::call("GET", "group").query("group", name));
-    group.context(|| format!("cannot read the group `{name}`"))
+    group.map(|it| read(&it)).context(|| format!("cannot read the group `{name}`"))
 }
 
-fn policy_names(list: &Value) -> Vec<String> {
-    list.text().split(',').filter(|name| !name.is_empty()).map(str::to_owned).collect()
+fn policy_names(list: &str) -> Vec<String> {
+    list.split(',').filter(|name| !name.is_empty()).map(str::to_owned).collect()
 }
 
-fn user_fields(remote: &Remote, name: &str, user: &Value) -> Value {
-    let groups = user["memberOf"].texts().into_iter().map(|name| {
+fn user_fields(remote: &Remote, name: &str, user: &UserInfo) -> Value {
+    let groups = user.member_of.iter().map(|name| {
         // The caller may lack the right to read groups.
-        let policies = group_info(remote, name).ok().map(|group| policy_names(&group["policy"]));
+        let policies = group_info(remote, name).ok().map(|group| policy_names(&group.policy));
         without_empty(json!({ "name": name, "policies": policies }))
     });
     without_empty(json!({
-        "accessKey": name, "policyName": user["policyName"], "userStatus": user["status"], "memberOf": Vec::from_iter(groups),
+        "accessKey": name, "policyName": user.policy_name, "userStatus": user.status, "memberOf": Vec::from_iter(groups),
     }))
 }
 
 fn list_users(session: &Session, remote: &Remote) -> Result<()> {
     let users = remote.decrypted_json(&admin::call("GET", "list-users"));
-    for (name, user) in
-        users.context(|| "cannot list the users".to_owned())?.as_object().into_iter().flatten()
-    {
+    let users = users.context(|| "cannot list the users".to_owned())?;
+    for (name, user) in &read::<BTreeMap<String, UserInfo>>(&users) {
         let fields =
             if session.output.is_json { user_fields(remote, name, user) } else { Value::Null };
-        let text =
-            format!("{:<10} {name:<21} {}", user["status"].text(), user["policyName"].text());
+        let text = format!("{:<10} {name:<21} {}", user.status, user.policy_name);
         session.output.success(fields, text.trim_end());
     }
     Ok(())
@@ -166,12 +165,10 @@ fn list_users(session: &Session, remote: &Remote) -> Result<()> {
 
 fn print_policy(session: &Session, remote: &Remote, name: &str) -> Result<()> {
     let user = user_info(remote, name)?;
-    let mut names = BTreeSet::from_iter(policy_names(&user["policyName"]));
-    for group in user["memberOf"].texts() {
+    let mut names = BTreeSet::from_iter(policy_names(&user.policy_name));
+    for group in &user.member_of {
         let group = group_info(remote, group)?;
-        names.extend(
-            policy_names(&group["policy"]).into_iter().filter(|_| group["status"] == "enabled"),
-        );
+        names.extend(policy_names(&group.policy).into_iter().filter(|_| group.status == "enabled"));
     }
     let mut statements = Vec::new();
     for name in names {
@@ -227,9 +224,8 @@ impl Group {
                 Ok((json!({ "groups": groups }), groups.texts().join("\n")))
             }
             Self::Info(Named { alias, name }) => {
-                let group = group_info(&*session.remote(&alias)?, &name)?;
-                let (status, policy, members) =
-                    (group["status"].text(), group["policy"].text(), group["members"].texts());
+                let GroupInfo { status, policy, members, .. } =
+                    group_info(&*session.remote(&alias)?, &name)?;
                 let text = format!(
                     "Group: {name}\nStatus: {status}\nPolicy: {policy}\nMembers: {}",
                     members.join(",")
