@@ -5,7 +5,6 @@
 //! writes of unknown outcome is enough to check every response.
 
 mod chain;
-mod content;
 mod degraded;
 mod device;
 mod drives;
@@ -14,13 +13,11 @@ mod ground;
 mod hang;
 mod kill;
 mod layouts;
-mod load;
 mod logs;
 mod mounts;
 mod neighbours;
 mod power;
 mod quorum;
-mod register;
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -22,6 +22,7 @@ mod fleet;
 mod fuzz;
 mod images;
 mod lint;
+mod load;
 mod overwriter;
 mod package;
 mod proc;

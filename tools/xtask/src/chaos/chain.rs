@@ -14,7 +14,7 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use super::load::{Failures, PATIENCE, StopAtEnd, pause, shown};
+use crate::load::{Failures, PATIENCE, StopAtEnd, pause, shown};
 use crate::random::{self, Random};
 use crate::s3::{Answer, Client, Request, Unanswered};
 use crate::server::Launch;

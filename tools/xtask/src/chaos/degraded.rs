@@ -23,9 +23,9 @@ use anyhow::{Context, Result, bail, ensure};
 
 use self::small_drives::SmallDrives;
 use super::ground::Ground;
-use super::load::{Complaints, Failures, Field, StopAtEnd, make_bucket, under_load};
-use super::register::{Effect, Register, total};
 use crate::fleet::{Fleet, Shape};
+use crate::load::register::{Effect, Register, total};
+use crate::load::{Complaints, Failures, Field, StopAtEnd, make_bucket, under_load};
 use crate::server::Launch;
 use crate::verdict::Verdict;
 

@@ -23,10 +23,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 
-use super::load::{
+use crate::load::register::{Register, total};
+use crate::load::{
     Complaints, Failures, Field, PATIENCE, READERS, WRITERS, make_bucket, refusal, under_load,
 };
-use super::register::{Register, total};
 use crate::random::{self, Random};
 use crate::s3::{Client, Request};
 use crate::server::{Launch, Layout, Server};

@@ -20,9 +20,9 @@ use super::chain::Chains;
 use super::device::Device;
 use super::drives::{overwrite, remove};
 use super::ground::Ground;
-use super::load::{Complaints, Failures, Field, make_bucket, under_load};
-use super::register::{Register, total};
 use crate::fleet::{Fleet, Shape};
+use crate::load::register::{Register, total};
+use crate::load::{Complaints, Failures, Field, make_bucket, under_load};
 use crate::random::Random;
 use crate::verdict::Verdict;
 

@@ -14,9 +14,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 
 use super::device::{mount_new, run as run_program};
-use super::load::{Complaints, Failures, Field, READERS, WRITERS, make_bucket, under_load};
-use super::register::{Register, total};
 use crate::command::find_program;
+use crate::load::register::{Register, total};
+use crate::load::{Complaints, Failures, Field, READERS, WRITERS, make_bucket, under_load};
 use crate::random::Random;
 use crate::server::{Launch, Layout};
 use crate::verdict::Verdict;

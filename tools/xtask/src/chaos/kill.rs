@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
-use super::load::{Complaints, Failures, Field, READERS, WRITERS, make_bucket, under_load};
-use super::register::{Register, total};
+use crate::load::register::{Register, total};
+use crate::load::{Complaints, Failures, Field, READERS, WRITERS, make_bucket, under_load};
 use crate::random::Random;
 use crate::server::{Launch, Layout, Server};
 use crate::verdict::Verdict;

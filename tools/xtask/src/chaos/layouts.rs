@@ -8,9 +8,9 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 
 use super::ground::Ground;
-use super::load::{Complaints, Field, make_bucket};
-use super::register::{Register, total};
 use crate::fleet::{Fleet, Shape};
+use crate::load::register::{Register, total};
+use crate::load::{Complaints, Field, make_bucket};
 use crate::random::Random;
 use crate::verdict::Verdict;
 

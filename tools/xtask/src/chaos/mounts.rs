@@ -17,8 +17,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-use super::load::{Complaints, Field, make_bucket};
-use super::register::{Register, total};
+use crate::load::register::{Register, total};
+use crate::load::{Complaints, Field, make_bucket};
 use crate::random::Random;
 use crate::server::{Launch, Layout, Server};
 use crate::verdict::Verdict;

@@ -8,9 +8,9 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 
 use super::ground::Ground;
-use super::load::{Complaints, Failures, Field, make_bucket, under_load};
-use super::register::{Register, total};
 use crate::fleet::{Fleet, Shape};
+use crate::load::register::{Register, total};
+use crate::load::{Complaints, Failures, Field, make_bucket, under_load};
 use crate::random::Random;
 use crate::server::Launch;
 use crate::verdict::Verdict;

@@ -13,9 +13,9 @@ use anyhow::{Context, Result, ensure};
 
 use super::device::run as run_program;
 use super::kill::{READY_LIMIT, kill_under_load};
-use super::load::{Complaints, Field, make_bucket};
-use super::register::{Register, total};
 use crate::command::find_program;
+use crate::load::register::{Register, total};
+use crate::load::{Complaints, Field, make_bucket};
 use crate::random::Random;
 use crate::server::{Launch, Layout};
 use crate::verdict::Verdict;

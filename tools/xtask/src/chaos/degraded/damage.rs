@@ -7,9 +7,9 @@ use anyhow::{Context, Result, ensure};
 
 use super::corrupt::{Damage, is_intact};
 use super::{LIMIT, READERS, Scenario, Trial, await_that};
-use crate::chaos::load::{Failures, under_load};
-use crate::chaos::register::{Effect, Register};
 use crate::fleet::Shape;
+use crate::load::register::{Effect, Register};
+use crate::load::{Failures, under_load};
 
 const SHAPE: Shape = Shape { nodes: 1, drives: 4, parity: 2 };
 

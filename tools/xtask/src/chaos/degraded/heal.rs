@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 
 use super::{LIMIT, LIVE_KEYS, Scenario, Trial, await_that, while_repeating};
-use crate::chaos::load::{PART_BYTES, PATIENCE, make_bucket, shown};
-use crate::chaos::register::Effect;
 use crate::fleet::Shape;
+use crate::load::register::Effect;
+use crate::load::{PART_BYTES, PATIENCE, make_bucket, shown};
 use crate::s3::{Client, Request};
 
 pub(crate) const SCENARIOS: &[Scenario] = &[

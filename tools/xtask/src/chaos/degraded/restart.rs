@@ -10,9 +10,9 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 
 use super::{LIMIT, Scenario, Trial, await_that, while_repeating};
-use crate::chaos::load::{outcome_of, shown};
-use crate::chaos::register::{Effect, Outcome, Register};
 use crate::fleet::Shape;
+use crate::load::register::{Effect, Outcome, Register};
+use crate::load::{outcome_of, shown};
 use crate::s3::Request;
 
 const NODES: usize = 4;

@@ -9,9 +9,9 @@ use anyhow::{Context, Result};
 
 use super::{LIMIT, LIVE_KEYS, READERS, Scenario, Trial, await_that};
 use crate::chaos::device::run;
-use crate::chaos::load::{Failures, under_load};
-use crate::chaos::register::Effect;
 use crate::fleet::Shape;
+use crate::load::register::Effect;
+use crate::load::{Failures, under_load};
 
 pub(crate) const SCENARIOS: &[Scenario] = &[Scenario {
     name: "a node is restored from a snapshot",

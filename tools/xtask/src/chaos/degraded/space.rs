@@ -9,9 +9,9 @@ use anyhow::{Context, Result};
 
 use super::small_drives::{DRIVE_BYTES, bring_back, take_offline};
 use super::{LIMIT, POLL, READERS, Scenario, Trial};
-use crate::chaos::load::{Failures, under_load};
-use crate::chaos::register::Effect;
 use crate::fleet::{Fleet, Shape};
+use crate::load::register::Effect;
+use crate::load::{Failures, under_load};
 use crate::random::Random;
 
 pub(crate) const SCENARIOS: &[Scenario] = &[Scenario {

@@ -1,5 +1,8 @@
 //! Writers and readers: each has a connection of its own; each key has one writer, any reader.
 
+mod content;
+pub(crate) mod register;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Mutex;
@@ -10,8 +13,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 
-use super::content::choose_length;
-use super::register::{Effect, Outcome, Reading, Register, Seen, count};
+use self::content::choose_length;
+use self::register::{Effect, Outcome, Reading, Register, Seen, count};
 use crate::random::Random;
 use crate::s3::{Answer, Client, Request, Unanswered, text_of};
 use crate::server::Launch;
