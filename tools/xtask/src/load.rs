@@ -16,7 +16,7 @@ use anyhow::{Context, Result, bail, ensure};
 use self::content::choose_length;
 use self::register::{Effect, Outcome, Reading, Register, Seen, count};
 use crate::random::Random;
-use crate::s3::{Answer, Client, Request, Unanswered, text_of};
+use crate::s3::{Answer, Client, Request, Transport, Unanswered, text_of};
 use crate::server::Launch;
 
 pub(crate) const WRITERS: usize = 16;

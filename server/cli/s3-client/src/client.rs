@@ -307,10 +307,31 @@ impl Client {
 
     /// Every key of a bucket, page by page.
     pub fn list_all(&mut self, bucket: &str) -> Result<Vec<ListedKey>> {
+        self.list_prefix(bucket, "")
+    }
+
+    /// One page of a version 2 listing, as it came.
+    pub fn list_page(&mut self, bucket: &str, token: Option<&str>) -> Result<Vec<u8>> {
+        list_page(self, bucket, "", token)
+    }
+}
+
+impl Transport for Client {
+    fn call(&mut self, request: &Request<'_>) -> Result<Answer, Unanswered> {
+        Self::call(self, request)
+    }
+}
+
+/// Sends requests, over one connection or several, and runs the operations that take more than one.
+pub trait Transport {
+    fn call(&mut self, request: &Request<'_>) -> Result<Answer, Unanswered>;
+
+    /// Every key that starts with `prefix`, page by page.
+    fn list_prefix(&mut self, bucket: &str, prefix: &str) -> Result<Vec<ListedKey>> {
         let mut listed = Vec::new();
         let mut token = None;
         loop {
-            let page = self.list_page(bucket, token.as_deref())?;
+            let page = list_page(self, bucket, prefix, token.as_deref())?;
             let keys = text_of(&page, "Key");
             let sizes = text_of(&page, "Size");
             ensure!(
@@ -329,28 +350,8 @@ impl Client {
         }
     }
 
-    /// One page of a version 2 listing, as it came.
-    pub fn list_page(&mut self, bucket: &str, token: Option<&str>) -> Result<Vec<u8>> {
-        let plain = [("encoding-type", "url"), ("list-type", "2")];
-        let paged = [
-            ("continuation-token", token.unwrap_or_default()),
-            ("encoding-type", "url"),
-            ("list-type", "2"),
-        ];
-        let query: &[_] = if token.is_some() { &paged } else { &plain };
-        let request = Request::new("GET", bucket, "").query(query);
-        let answer = self.call(&request).map_err(std::io::Error::from)?;
-        ensure!(
-            answer.status == 200,
-            "LIST: {} {}",
-            answer.status,
-            String::from_utf8_lossy(&answer.body)
-        );
-        Ok(answer.body)
-    }
-
     /// A whole object in parts; the answer is that of its completion, or of the step that failed.
-    pub fn multipart(
+    fn multipart(
         &mut self,
         bucket: &str,
         key: &str,
@@ -384,6 +385,26 @@ impl Client {
             ..complete
         })
     }
+}
+
+fn list_page(
+    transport: &mut (impl Transport + ?Sized),
+    bucket: &str,
+    prefix: &str,
+    token: Option<&str>,
+) -> Result<Vec<u8>> {
+    let mut query = Vec::from_iter(token.map(|token| ("continuation-token", token)));
+    query.extend([("encoding-type", "url"), ("list-type", "2")]);
+    query.extend((!prefix.is_empty()).then_some(("prefix", prefix)));
+    let request = Request::new("GET", bucket, "").query(&query);
+    let answer = transport.call(&request).map_err(std::io::Error::from)?;
+    ensure!(
+        answer.status == 200,
+        "LIST: {} {}",
+        answer.status,
+        String::from_utf8_lossy(&answer.body)
+    );
+    Ok(answer.body)
 }
 
 fn join_query(pairs: &[(&str, &str)]) -> String {

@@ -13,7 +13,7 @@ mod xml;
 
 pub use access::Access;
 pub use checked::Rejection;
-pub use client::{Client, ListedKey, Payload, Request};
+pub use client::{Client, ListedKey, Payload, Request, Transport};
 pub use connection::MEMORY_BYTES as CONNECTION_MEMORY_BYTES;
 pub use connection::{Answer, Sink, Unanswered, Upload};
 pub use sign::{Credentials, sha256_hex};

@@ -10,7 +10,7 @@ use super::{LIMIT, LIVE_KEYS, Scenario, Trial, await_that, while_repeating};
 use crate::fleet::Shape;
 use crate::load::register::Effect;
 use crate::load::{PART_BYTES, PATIENCE, make_bucket, shown};
-use crate::s3::{Client, Request};
+use crate::s3::{Client, Request, Transport};
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario {
