@@ -1,8 +1,5 @@
 //! `cargo xtask chaos`: fails drives, kills nodes and partitions clusters under load. No
-//! acknowledged write may be lost, and no response may be wrong.
-//!
-//! A version's bytes are derived from its key and number, so a register of acknowledged writes and
-//! writes of unknown outcome is enough to check every response.
+//! acknowledged write may be lost, and no response may be wrong ([`crate::load`]).
 
 mod chain;
 mod degraded;

@@ -14,7 +14,7 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::load::{Failures, PATIENCE, StopAtEnd, pause, shown};
+use crate::load::{Stats, StopAtEnd, TIMEOUT, back_off, describe};
 use crate::random::{self, Random};
 use crate::s3::{Answer, Client, Request, Unanswered};
 use crate::server::Launch;
@@ -69,18 +69,18 @@ impl Chains {
     /// Changes keys through every node while `body` runs.
     pub(crate) fn under_changes<T>(
         &self,
-        ways: &[Launch],
+        launches: &[Launch],
         seed: u64,
-        failures: &Failures,
+        stats: &Stats,
         body: impl FnOnce() -> T,
     ) -> T {
         let stop = AtomicBool::new(false);
         thread::scope(|scope| {
-            for (way, launch) in ways.iter().enumerate() {
+            for (node, launch) in launches.iter().enumerate() {
                 let stop = &stop;
                 scope.spawn(move || {
-                    let random = Random::new(seed, 3000 + way as u64);
-                    self.change_until(stop, (way, &mut launch.client(PATIENCE)), random, failures);
+                    let random = Random::new(seed, 3000 + node as u64);
+                    self.change_until(stop, (node, &mut launch.client(TIMEOUT)), random, stats);
                 });
             }
             let stop_at_end = StopAtEnd(&stop);
@@ -94,9 +94,9 @@ impl Chains {
     fn change_until(
         &self,
         stop: &AtomicBool,
-        (way, client): (usize, &mut Client),
+        (node, client): (usize, &mut Client),
         mut random: Random,
-        failures: &Failures,
+        stats: &Stats,
     ) {
         while !stop.load(Ordering::Relaxed) {
             let key = random.index(KEYS);
@@ -107,8 +107,8 @@ impl Chains {
                 Err(why) => Err(why),
             };
             if let Err(why) = changed {
-                failures.change_failed(way, &why);
-                pause();
+                stats.change_failed(node, &why);
+                back_off();
             }
         }
     }
@@ -121,7 +121,7 @@ impl Chains {
             Ok(Answer { status: 404, .. }) => (NOTHING, String::new()),
             // What cannot be parsed is no id that was ever written, so the check finds it.
             Ok(Answer { status: 200, body, etag, .. }) => (parse(&body).unwrap_or(u64::MAX), etag),
-            _ => return Err(shown(&answer)),
+            _ => return Err(describe(&answer)),
         };
         self.note(key, Operation { kind: Kind::Read { seen }, begun, ended: Some(Instant::now()) });
         Ok((seen, etag))
@@ -151,7 +151,7 @@ impl Chains {
         let ended = (outcome != Outcome::Unknown).then(Instant::now);
         self.note(key, Operation { kind: Kind::Write { id, after, outcome }, begun, ended });
         let was_answered = matches!(&answer, Ok(Answer { status: 200 | 412, .. }));
-        if was_answered { Ok(()) } else { Err(shown(&answer)) }
+        if was_answered { Ok(()) } else { Err(describe(&answer)) }
     }
 
     fn note(&self, key: usize, operation: Operation) {
@@ -160,7 +160,7 @@ impl Chains {
 
     /// Judges everything so far. No write may run meanwhile, or still take effect later.
     pub(crate) fn check(&self, launch: &Launch) -> Result<Lengths> {
-        let mut client = launch.client(PATIENCE);
+        let mut client = launch.client(TIMEOUT);
         let mut lengths = Lengths::default();
         for (key, operations) in self.keys.iter().enumerate() {
             // Read last, it is the end of the chain.

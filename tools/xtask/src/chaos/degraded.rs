@@ -25,7 +25,7 @@ use self::small_drives::SmallDrives;
 use super::ground::Ground;
 use crate::fleet::{Fleet, Shape};
 use crate::load::register::{Effect, Register, total};
-use crate::load::{Complaints, Failures, Field, StopAtEnd, make_bucket, under_load};
+use crate::load::{Stats, StopAtEnd, Target, make_bucket, under_load};
 use crate::server::Launch;
 use crate::verdict::Verdict;
 
@@ -59,9 +59,9 @@ pub(super) struct Settings {
 struct Trial<'a> {
     fleet: Fleet,
     /// The objects that the scenario writes.
-    own: Field<'a>,
+    own: Target<'a>,
     /// The objects of the background load.
-    live: Field<'a>,
+    live: Target<'a>,
     settings: Settings,
 }
 
@@ -96,16 +96,15 @@ impl Scenario {
             launch.environment.push(("MINIO_BROWSER", "off".to_owned()));
         }
         let _mounts = self.has_small_drives.then(|| SmallDrives::mount(&mut fleet)).transpose()?;
-        let ways = &fleet.launches.clone();
+        let launches = &fleet.launches.clone();
         let registers =
             [Register::new(settings.seed, self.keys), Register::new(!settings.seed, LIVE_KEYS)];
-        let complaints = &Complaints::default();
-        let own = Field { ways, bucket: "own", register: &registers[0], complaints };
-        let live = Field { ways, bucket: "live", register: &registers[1], complaints };
+        let own = Target { launches, bucket: "own", register: &registers[0] };
+        let live = Target { launches, bucket: "live", register: &registers[1] };
         let mut trial = Trial { fleet, own, live, settings };
         let outcome = trial.form().and_then(|()| (self.run)(&mut trial));
         // These two explain a failure better than the step that noticed it.
-        ways.iter().try_for_each(ensure_no_panic)?;
+        launches.iter().try_for_each(ensure_no_panic)?;
         trial.ensure_sound()?;
         let note = outcome?;
         trial.fleet.ensure_alive()?;
@@ -129,26 +128,27 @@ impl Trial<'_> {
         self.fleet.await_ready(LIMIT).map(drop)
     }
 
-    /// Runs `body` while the background load goes through these nodes; also returns the load's failures.
+    /// Runs `body` while the background load goes through these nodes; also returns the load's statistics.
     fn under_load<T>(
         &mut self,
         nodes: &[usize],
         body: impl FnOnce(&mut Self) -> Result<T>,
-    ) -> Result<(T, Failures)> {
-        let ways: Vec<Launch> = nodes.iter().map(|node| self.live.ways[*node].clone()).collect();
-        let field = Field { ways: &ways, ..self.live };
+    ) -> Result<(T, Stats)> {
+        let launches: Vec<Launch> =
+            nodes.iter().map(|node| self.live.launches[*node].clone()).collect();
+        let target = Target { launches: &launches, ..self.live };
         // Another sequence of requests for each load of a run.
-        let seed = self.settings.seed.wrapping_add(total(&field.register.tally.verified));
-        let failures = Failures::default();
-        let out = under_load(&field, WRITERS, READERS, seed, &failures, || {
+        let seed = self.settings.seed.wrapping_add(total(&target.register.tally.verified));
+        let stats = Stats::default();
+        let out = under_load(&target, WRITERS, READERS, seed, &stats, || {
             let out = body(self)?;
             // The load has to meet the state that `body` has left.
-            let ended = || total(&failures.written) + total(&failures.writes);
+            let ended = || total(&stats.writes) + total(&stats.failed_writes);
             let goal = ended() + 4 * WRITERS as u64;
             await_that("the load has made more writes", || Ok(ended() >= goal))?;
             anyhow::Ok(out)
         })?;
-        Ok((out, failures))
+        Ok((out, stats))
     }
 
     /// As [`Trial::under_load`], where no request of the load may fail.
@@ -157,9 +157,9 @@ impl Trial<'_> {
         nodes: &[usize],
         body: impl FnOnce(&mut Self) -> Result<T>,
     ) -> Result<T> {
-        let (out, failures) = self.under_load(nodes, body)?;
-        failures.ensure_no_write_failed().context("the background load")?;
-        failures.ensure_no_read_failed().context("the background load")?;
+        let (out, stats) = self.under_load(nodes, body)?;
+        stats.ensure_no_write_failed().context("the background load")?;
+        stats.ensure_no_read_failed().context("the background load")?;
         Ok(out)
     }
 
@@ -169,8 +169,8 @@ impl Trial<'_> {
         thread::scope(|scope| {
             let shares = keys.chunks(keys.len().div_ceil(CONNECTIONS).max(1));
             let write = |share: &[usize]| {
-                let mut via = own.client();
-                share.iter().try_for_each(|key| own.change(&mut via, *key, effect))
+                let mut connection = own.connect(0);
+                share.iter().try_for_each(|key| own.change(&mut connection, *key, effect))
             };
             let threads: Vec<_> = shares.map(|share| scope.spawn(move || write(share))).collect();
             threads.into_iter().try_for_each(|thread| thread.join().expect("it does not panic"))
@@ -179,9 +179,9 @@ impl Trial<'_> {
 
     /// Reads and lists both buckets through a node.
     fn verify_through(&self, node: usize) -> Result<()> {
-        for field in [&self.own, &self.live] {
-            let read = field.verify_through(node);
-            read.with_context(|| format!("bucket {} through node {}", field.bucket, node + 1))?;
+        for target in [&self.own, &self.live] {
+            let read = target.verify_through(node);
+            read.with_context(|| format!("bucket {} through node {}", target.bucket, node + 1))?;
         }
         self.ensure_sound()
     }

@@ -24,9 +24,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::load::register::{Register, total};
-use crate::load::{
-    Complaints, Failures, Field, PATIENCE, READERS, WRITERS, make_bucket, refusal, under_load,
-};
+use crate::load::{READERS, Stats, TIMEOUT, Target, WRITERS, make_bucket, refusal, under_load};
 use crate::random::{self, Random};
 use crate::s3::{Client, Request};
 use crate::server::{Launch, Layout, Server};
@@ -69,9 +67,9 @@ struct Siege<'a> {
     launch: &'a Launch,
     server: Server,
     /// Written before anything is lost, then only read: no read of it may fail.
-    settled: Field<'a>,
+    settled: Target<'a>,
     /// Written and read throughout.
-    live: Field<'a>,
+    live: Target<'a>,
     way: Way,
     seed: u64,
     /// The order in which drives are lost.
@@ -90,17 +88,16 @@ impl Siege<'_> {
     ) -> Result<()> {
         let launch = &Launch::new(program, folder, layout)?.divided();
         let (settled, live) = (Register::new(seed, SETTLED_KEYS), Register::new(!seed, LIVE_KEYS));
-        let complaints = &Complaints::default();
         let mut order: Vec<usize> = (0..layout.drives).collect();
         Random::new(seed, way as u64).shuffle(&mut order);
         let mut server = launch.start()?;
         server.await_ready(Duration::from_secs(30))?;
-        let ways = slice::from_ref(launch);
+        let launches = slice::from_ref(launch);
         let mut siege = Siege {
             launch,
             server,
-            settled: Field { ways, bucket: SETTLED_BUCKET, register: &settled, complaints },
-            live: Field { ways, bucket: LIVE_BUCKET, register: &live, complaints },
+            settled: Target { launches, bucket: SETTLED_BUCKET, register: &settled },
+            live: Target { launches, bucket: LIVE_BUCKET, register: &live },
             way,
             seed,
             order,
@@ -131,7 +128,7 @@ impl Siege<'_> {
     fn fill(&mut self) -> Result<()> {
         make_bucket(self.launch, SETTLED_BUCKET)?;
         make_bucket(self.launch, LIVE_BUCKET)?;
-        let mut client = self.settled.client();
+        let mut client = self.settled.connect(0);
         let mut random = Random::new(self.seed, 8_000_000);
         for key in 0..SETTLED_KEYS {
             self.settled.write(&mut client, key, &mut random).map_err(anyhow::Error::msg)?;
@@ -164,7 +161,7 @@ impl Siege<'_> {
         let (reads_hold, writes_hold) =
             (lost <= layout.parity, layout.drives - lost >= layout.write_quorum());
         let writers = if writes_hold { WRITERS } else { 0 };
-        let (strict, load) = (Failures::default(), Failures::default());
+        let (strict, load) = (Stats::default(), Stats::default());
         let seed = self.seed.wrapping_add((lost as u64) << 16);
         let readers = if reads_hold { READERS } else { 0 };
         let fenced = under_load(&self.settled, 0, readers, seed, &strict, || {
@@ -181,10 +178,10 @@ impl Siege<'_> {
             load.ensure_no_write_failed_since(fenced.at)?;
         }
         let took = fenced.took.as_millis();
-        let early = total(&load.writes);
+        let early = total(&load.failed_writes);
         Ok(format!(
             "fenced after {took} ms, {} written, {early} failed before the fence",
-            total(&load.written)
+            total(&load.writes)
         ))
     }
 
@@ -213,7 +210,7 @@ impl Siege<'_> {
     fn ensure_refused(&self, lost: usize) -> Result<String> {
         let layout = self.layout();
         let short = layout.write_quorum() + lost - layout.drives;
-        let mut client = self.live.client().client;
+        let mut client = self.live.connect(0).client;
         let request = Request::new("PUT", LIVE_BUCKET, "refused").body(b"x");
         let (status, text) = refusal(&mut client, &request)?;
         ensure!(status == 503, "a PUT with {lost} drives lost was answered {status}: {text}");
@@ -289,7 +286,7 @@ impl Siege<'_> {
 
     /// Waits until every record is settled, which the server says in its metrics.
     fn settle(&self) -> Result<()> {
-        let mut client = self.launch.client(PATIENCE);
+        let mut client = self.launch.client(TIMEOUT);
         let deadline = Instant::now() + SETTLE_LIMIT;
         loop {
             let left = unsettled(&mut client)?;

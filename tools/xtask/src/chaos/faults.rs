@@ -22,7 +22,7 @@ use super::drives::{overwrite, remove};
 use super::ground::Ground;
 use crate::fleet::{Fleet, Shape};
 use crate::load::register::{Register, total};
-use crate::load::{Complaints, Failures, Field, make_bucket, under_load};
+use crate::load::{Stats, Target, make_bucket, under_load};
 use crate::random::Random;
 use crate::verdict::Verdict;
 
@@ -110,7 +110,6 @@ pub(crate) fn run(
 ) -> Verdict {
     let register = Register::new(seed, KEYS);
     let chains = Chains::new(CHAINS_BUCKET);
-    let complaints = Complaints::default();
     let mut verdict = Verdict::default();
     let ended = (|| {
         let mut fleet = Fleet::new(program, folder, shape, Ground::prepare(shape.nodes)?)?
@@ -124,9 +123,8 @@ pub(crate) fn run(
             }
         }
         fleet.launches[1] = fleet.launches[1].clone().divided();
-        let ways = fleet.launches.clone();
-        let field =
-            Field { ways: &ways, bucket: BUCKET, register: &register, complaints: &complaints };
+        let launches = fleet.launches.clone();
+        let target = Target { launches: &launches, bucket: BUCKET, register: &register };
         let device =
             Device::mount(&fleet.drive(SLOW_NODE, shape.drives - 1)).inspect_err(|error| {
                 println!(
@@ -149,7 +147,7 @@ pub(crate) fn run(
         ensure!(!faults.is_empty(), "none of these faults can be made here");
         let random = Random::new(seed, 9_000_000);
         let device = device.ok();
-        let storm = Storm { fleet, device, field, chains: &chains, random, short, seed };
+        let storm = Storm { fleet, device, target, chains: &chains, random, short, seed };
         storm.run(faults, cycles, &mut verdict)
     })();
     verdict.check(&format!("{shape}: everything settles, and is read through every node"), ended);
@@ -172,7 +170,7 @@ struct Storm<'a> {
     fleet: Fleet,
     /// Of the drive that can be slow; it ends after the servers.
     device: Option<Device>,
-    field: Field<'a>,
+    target: Target<'a>,
     chains: &'a Chains,
     random: Random,
     short: bool,
@@ -210,14 +208,14 @@ impl Storm<'_> {
         if fault.destroys() {
             self.settle().context("before a drive is destroyed")?;
         }
-        let failures = Failures::default();
+        let stats = Stats::default();
         let seed = self.seed.wrapping_add(u64::from(cycle) << 32);
-        let (field, chains) = (&self.field, self.chains);
+        let (target, chains) = (&self.target, self.chains);
         let (fleet, random, short) = (&mut self.fleet, &mut self.random, self.short);
         let device = self.device.as_ref();
-        let struck = under_load(field, WRITERS, READERS, seed, &failures, || {
-            chains.under_changes(field.ways, seed, &failures, || {
-                await_progress(&failures)?;
+        let struck = under_load(target, WRITERS, READERS, seed, &stats, || {
+            chains.under_changes(target.launches, seed, &stats, || {
+                await_progress(&stats)?;
                 let struck = match (fault, device) {
                     (Fault::SlowDrive, Some(device)) => slow_down(fleet, device, random, short),
                     _ => strike(fleet, random, short, fault, cycle as usize % fleet.shape.nodes),
@@ -230,55 +228,55 @@ impl Storm<'_> {
         });
         let (Struck { what, hit, died, whole_after }, ended) = struck?;
         for node in died {
-            field.register.node_died(node);
+            target.register.node_died(node);
         }
-        let (gap, paused) = failures.longest_gap(ended, |way| !hit.contains(&way));
+        let (gap, paused) = stats.longest_gap(ended, |node| !hit.contains(&node));
         ensure!(
             gap < GAP_LIMIT,
             "{what}: node {} paused for {} ms; failed there: {}",
             paused + 1,
             gap.as_millis(),
-            failures.causes(|way| way == paused)
+            stats.causes(|node| node == paused)
         );
-        let on_others = failures.causes(|way| !hit.contains(&way));
+        let on_others = stats.causes(|node| !hit.contains(&node));
         ensure!(on_others == "none", "{what}: requests to other nodes failed: {on_others}");
         self.fleet.ensure_alive()?;
         let through = cycle as usize % self.fleet.shape.nodes;
-        self.field.verify_through(through).with_context(|| format!("after {what}"))?;
+        self.target.verify_through(through).with_context(|| format!("after {what}"))?;
         self.ensure_sound()?;
         Ok(format!(
             "{what}; whole after {} ms, {} written, {} read, {} failed, others paused {} ms at most",
             whole_after.as_millis(),
-            total(&failures.written),
-            total(&failures.read),
-            total(&failures.writes) + total(&failures.reads) + total(&failures.changes),
+            total(&stats.writes),
+            total(&stats.reads),
+            total(&stats.failed_writes) + total(&stats.failed_reads) + total(&stats.failed_changes),
             gap.as_millis(),
         ))
     }
 
     fn ensure_sound(&self) -> Result<()> {
-        let tally = &self.field.register.tally;
+        let tally = &self.target.register.tally;
         ensure!(total(&tally.lost) + total(&tally.wrong) == 0, "something is lost or wrong");
         Ok(())
     }
 
     fn settle(&self) -> Result<Duration> {
         let took = self.fleet.settle(SETTLE_LIMIT)?;
-        self.field.register.all_settled();
+        self.target.register.all_settled();
         Ok(took)
     }
 
     fn end(&mut self) -> Result<String> {
         let took = self.settle().context("at the end")?;
-        self.field.verify_all().context("at the end")?;
+        self.target.verify_all().context("at the end")?;
         self.fleet.kill(self.fleet.nodes())?;
         for node in self.fleet.nodes() {
-            self.field.register.node_died(node);
+            self.target.register.node_died(node);
         }
         self.fleet.start(self.fleet.nodes())?;
         self.fleet.await_ready(START_LIMIT)?;
         self.settle().context("after all were killed")?;
-        self.field.verify_all().context("after all were killed")?;
+        self.target.verify_all().context("after all were killed")?;
         let lengths = self.chains.check(&self.fleet.launches[0])?;
         Ok(format!(
             "after {} ms; {} conditional writes in chains, {} reads of them, in order",
@@ -290,9 +288,9 @@ impl Storm<'_> {
 }
 
 /// A fault before anything was written would prove nothing.
-fn await_progress(failures: &Failures) -> Result<()> {
+fn await_progress(stats: &Stats) -> Result<()> {
     let deadline = Instant::now() + PROGRESS_LIMIT;
-    while total(&failures.written) < 2 * WRITERS as u64 {
+    while total(&stats.writes) < 2 * WRITERS as u64 {
         ensure!(Instant::now() < deadline, "nearly nothing was acknowledged");
         thread::sleep(Duration::from_millis(5));
     }

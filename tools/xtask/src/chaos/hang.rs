@@ -16,7 +16,7 @@ use anyhow::{Context, Result, ensure};
 use super::device::{mount_new, run as run_program};
 use crate::command::find_program;
 use crate::load::register::{Register, total};
-use crate::load::{Complaints, Failures, Field, READERS, WRITERS, make_bucket, under_load};
+use crate::load::{READERS, Stats, Target, WRITERS, make_bucket, under_load};
 use crate::random::Random;
 use crate::server::{Launch, Layout};
 use crate::verdict::Verdict;
@@ -67,19 +67,18 @@ pub(crate) fn run(program: &Path, folder: &Path, seed: u64, short: bool) -> Verd
 
 fn hang(launch: &Launch, volumes: &[Volume], seed: u64, short: bool) -> Result<String> {
     let register = Register::new(seed, KEYS);
-    let complaints = Complaints::default();
     let mut server = launch.start()?;
     server.await_ready(START_LIMIT)?;
     make_bucket(launch, BUCKET)?;
-    let ways = slice::from_ref(launch);
-    let field = Field { ways, bucket: BUCKET, register: &register, complaints: &complaints };
+    let launches = slice::from_ref(launch);
+    let target = Target { launches, bucket: BUCKET, register: &register };
     let hanging = Random::new(seed, 7_000_000).index(volumes.len());
     let shown = launch.drive(hanging).to_string_lossy().into_owned();
     let dwell = Duration::from_secs(if short { 3 } else { 30 });
 
     let mark = server.log_mark();
-    let failures = Failures::default();
-    let (frozen_at, fenced_at) = under_load(&field, WRITERS, READERS, seed, &failures, || {
+    let stats = Stats::default();
+    let (frozen_at, fenced_at) = under_load(&target, WRITERS, READERS, seed, &stats, || {
         thread::sleep(BEFORE);
         let frozen = volumes[hanging].freeze()?;
         let begun = Instant::now();
@@ -93,18 +92,18 @@ fn hang(launch: &Launch, volumes: &[Volume], seed: u64, short: bool) -> Result<S
         let other = launch.drive(other).to_string_lossy().into_owned();
         ensure!(!server.has_line(mark, &["drive fenced", &other]), "{other} was fenced as well");
     }
-    failures.ensure_no_read_failed()?;
-    failures.ensure_no_write_failed_since(fenced_at)?;
-    let slowest = failures.slowest();
+    stats.ensure_no_read_failed()?;
+    stats.ensure_no_write_failed_since(fenced_at)?;
+    let slowest = stats.slowest();
     ensure!(slowest <= FENCE_LIMIT, "a request took {} ms", slowest.as_millis());
-    field.verify_all()?;
+    target.verify_all()?;
     let (lost, wrong) = (total(&register.tally.lost), total(&register.tally.wrong));
     ensure!(lost == 0 && wrong == 0, "lost = {lost}, wrong = {wrong}");
     server.stop()?;
     Ok(format!(
         "fenced alone after {} ms, and back; {} written, the slowest request took {} ms",
         fenced_at.saturating_duration_since(frozen_at).as_millis(),
-        total(&failures.written),
+        total(&stats.writes),
         slowest.as_millis()
     ))
 }

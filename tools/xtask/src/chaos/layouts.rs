@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 use super::ground::Ground;
 use crate::fleet::{Fleet, Shape};
 use crate::load::register::{Register, total};
-use crate::load::{Complaints, Field, make_bucket};
+use crate::load::{Target, make_bucket};
 use crate::random::Random;
 use crate::verdict::Verdict;
 
@@ -60,54 +60,53 @@ fn walk(
 ) -> Result<()> {
     let mut fleet =
         Fleet::new(program, folder, shape, Ground::prepare(shape.nodes)?)?.with_both_backends(seed);
-    let complaints = Complaints::default();
-    let ways = fleet.launches.clone();
-    let field = Field { ways: &ways, bucket: BUCKET, register, complaints: &complaints };
-    let formed = form(&mut fleet, &field, seed);
+    let launches = fleet.launches.clone();
+    let target = Target { launches: &launches, bucket: BUCKET, register };
+    let formed = form(&mut fleet, &target, seed);
     let has_formed = formed.is_ok();
     verdict.check(&format!("{shape}: formed, written"), formed);
     ensure!(has_formed, "given up");
-    let halved = halve(&mut fleet, &field);
+    let halved = halve(&mut fleet, &target);
     let have_met = halved.is_ok();
     verdict.check(&format!("{shape}: half of the nodes serve reads"), halved);
     ensure!(have_met, "given up");
-    let exchanged = exchange(&mut fleet, &field);
+    let exchanged = exchange(&mut fleet, &target);
     verdict.check(&format!("{shape}: exchanged drives serve"), exchanged);
     let bad = total(&register.tally.lost) + total(&register.tally.wrong);
     ensure!(bad == 0, "{bad} answers were lost or wrong");
     Ok(())
 }
 
-fn form(fleet: &mut Fleet, field: &Field<'_>, seed: u64) -> Result<String> {
+fn form(fleet: &mut Fleet, target: &Target<'_>, seed: u64) -> Result<String> {
     fleet.start(fleet.nodes())?;
     let took = fleet.await_ready(START_LIMIT)?;
     make_bucket(&fleet.launches[0], BUCKET)?;
     let mut random = Random::new(seed, 8_300_000);
     for key in 0..KEYS {
-        let mut via = field.client_through(key);
-        field.write(&mut via, key, &mut random).map_err(anyhow::Error::msg)?;
+        let mut connection = target.connect(key);
+        target.write(&mut connection, key, &mut random).map_err(anyhow::Error::msg)?;
     }
     fleet.settle(SETTLE_LIMIT)?;
     Ok(format!("ready after {} ms", took.as_millis()))
 }
 
 /// All end; half start and serve what there is; the others join them.
-fn halve(fleet: &mut Fleet, field: &Field<'_>) -> Result<String> {
+fn halve(fleet: &mut Fleet, target: &Target<'_>) -> Result<String> {
     fleet.stop(fleet.nodes())?;
     // Every second one.
     let half: Vec<usize> = fleet.nodes().filter(|node| node % 2 == 1).collect();
     fleet.start(half.iter().copied())?;
     let took = fleet.await_ready(START_LIMIT).context("half of them")?;
-    half.iter().try_for_each(|node| field.verify_through(*node))?;
+    half.iter().try_for_each(|node| target.verify_through(*node))?;
     fleet.start(fleet.nodes().filter(|node| !half.contains(node)))?;
     fleet.await_ready(START_LIMIT).context("the other half")?;
     fleet.settle(SETTLE_LIMIT)?;
-    field.verify_all()?;
+    target.verify_all()?;
     Ok(format!("ready after {} ms", took.as_millis()))
 }
 
 /// The first drives of two nodes change places while those are down.
-fn exchange(fleet: &mut Fleet, field: &Field<'_>) -> Result<String> {
+fn exchange(fleet: &mut Fleet, target: &Target<'_>) -> Result<String> {
     let nodes = [0, 1];
     let [one, other] = nodes.map(|node| fleet.drive(node, 0));
     fleet.stop(nodes)?;
@@ -119,13 +118,13 @@ fn exchange(fleet: &mut Fleet, field: &Field<'_>) -> Result<String> {
     }
     fleet.await_ready(START_LIMIT).context("with exchanged drives")?;
     fleet.settle(SETTLE_LIMIT).context("with exchanged drives")?;
-    field.verify_all().context("with exchanged drives")?;
+    target.verify_all().context("with exchanged drives")?;
     fleet.stop(nodes)?;
     swap(&one, &other)?;
     fleet.start(nodes)?;
     fleet.await_ready(START_LIMIT).context("with the drives in their places")?;
     fleet.settle(SETTLE_LIMIT)?;
-    field.verify_all()?;
+    target.verify_all()?;
     Ok(String::new())
 }
 

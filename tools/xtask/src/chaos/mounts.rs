@@ -18,7 +18,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 
 use crate::load::register::{Register, total};
-use crate::load::{Complaints, Field, make_bucket};
+use crate::load::{Target, make_bucket};
 use crate::random::Random;
 use crate::server::{Launch, Layout, Server};
 use crate::verdict::Verdict;
@@ -38,7 +38,6 @@ pub(crate) fn run(
     late: Duration,
 ) -> Verdict {
     let register = Register::new(seed, KEYS);
-    let complaints = Complaints::default();
     let mut verdict = Verdict::default();
     let launch = match Launch::new(program, &folder.join("mounts"), layout) {
         Ok(launch) => launch,
@@ -47,10 +46,10 @@ pub(crate) fn run(
             return verdict;
         }
     };
-    let ways = slice::from_ref(&launch);
+    let launches = slice::from_ref(&launch);
     let race = Race {
         launch: &launch,
-        field: Field { ways, bucket: BUCKET, register: &register, complaints: &complaints },
+        target: Target { launches, bucket: BUCKET, register: &register },
         late,
     };
     let mut drives: Vec<usize> = (0..layout.drives).collect();
@@ -69,7 +68,7 @@ pub(crate) fn run(
 
 struct Race<'a> {
     launch: &'a Launch,
-    field: Field<'a>,
+    target: Target<'a>,
     late: Duration,
 }
 
@@ -77,9 +76,9 @@ impl Race<'_> {
     fn many_are_late(&self, drives: &[usize]) -> Result<String> {
         let server = self.start()?;
         make_bucket(self.launch, BUCKET)?;
-        let (mut client, mut random) = (self.field.client(), Random::new(1, 0));
+        let (mut client, mut random) = (self.target.connect(0), Random::new(1, 0));
         for key in 0..KEYS {
-            self.field.write(&mut client, key, &mut random).map_err(anyhow::Error::msg)?;
+            self.target.write(&mut client, key, &mut random).map_err(anyhow::Error::msg)?;
         }
         server.stop()?;
         // They come while the server runs, and then while it is stopped.
@@ -96,13 +95,13 @@ impl Race<'_> {
             if comes_while_it_runs {
                 drives.iter().try_for_each(|drive| mount(&self.launch.drive(*drive)))?;
                 self.await_all_back(&server, drives)?;
-                self.field.verify_all().context("when they were mounted")?;
+                self.target.verify_all().context("when they were mounted")?;
                 server.stop()?;
             } else {
                 server.stop()?;
                 drives.iter().try_for_each(|drive| mount(&self.launch.drive(*drive)))?;
                 let server = self.start()?;
-                self.field.verify_all().context("after a restart")?;
+                self.target.verify_all().context("after a restart")?;
                 server.stop()?;
             }
         }
@@ -118,12 +117,12 @@ impl Race<'_> {
         let said = Command::new(&self.launch.program).arg("replace").arg(&path).output()?;
         ensure!(said.status.success(), "{}", String::from_utf8_lossy(&said.stderr));
         server.await_line(0, &["drive healed", &shown], REFILL_LIMIT)?;
-        self.field.verify_all().context("with the new drive")?;
+        self.target.verify_all().context("with the new drive")?;
         let mark = server.log_mark();
         fs::remove_dir_all(&path).context("removing the new drive")?;
         mount(&path)?;
         server.await_line(mark, &["drive healed", &shown], REFILL_LIMIT)?;
-        self.field.verify_all().context("with the old drive")?;
+        self.target.verify_all().context("with the old drive")?;
         server.stop()?;
         self.ensure_sound()
     }
@@ -143,7 +142,7 @@ impl Race<'_> {
     }
 
     fn ensure_sound(&self) -> Result<String> {
-        let tally = &self.field.register.tally;
+        let tally = &self.target.register.tally;
         let (lost, wrong) = (total(&tally.lost), total(&tally.wrong));
         ensure!(lost == 0 && wrong == 0, "lost = {lost}, wrong = {wrong}");
         Ok(format!("{} objects verified, lost = 0, wrong = 0", total(&tally.verified)))

@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 use super::ground::Ground;
 use crate::fleet::{Fleet, Shape};
 use crate::load::register::{Register, total};
-use crate::load::{Complaints, Failures, Field, make_bucket, under_load};
+use crate::load::{Stats, Target, make_bucket, under_load};
 use crate::random::Random;
 use crate::server::Launch;
 use crate::verdict::Verdict;
@@ -28,7 +28,6 @@ const STRANGER: usize = 2;
 
 pub(crate) fn run(program: &Path, folder: &Path, seed: u64) -> Verdict {
     let registers = [Register::new(seed, KEYS), Register::new(!seed, KEYS)];
-    let complaints = Complaints::default();
     let mut verdict = Verdict::default();
     let ended = (|| {
         let mut fleets = Vec::new();
@@ -43,24 +42,23 @@ pub(crate) fn run(program: &Path, folder: &Path, seed: u64) -> Verdict {
             fleet.await_ready(START_LIMIT)?;
             make_bucket(&fleet.launches[0], bucket)?;
         }
-        let ways: Vec<_> = fleets.iter().map(|fleet| fleet.launches.clone()).collect();
-        let field = |which: usize| Field {
-            ways: &ways[which],
+        let launches: Vec<_> = fleets.iter().map(|fleet| fleet.launches.clone()).collect();
+        let target = |which: usize| Target {
+            launches: &launches[which],
             bucket: BUCKETS[which],
             register: &registers[which],
-            complaints: &complaints,
         };
         let [one, two] = &mut fleets[..] else { unreachable!("two clusters") };
-        let undisturbed = side_by_side(one, &field(0), &field(1), seed);
+        let undisturbed = side_by_side(one, &target(0), &target(1), seed);
         verdict.check("a cluster beside one that dies is not disturbed", undisturbed);
         two.stop(two.nodes())?;
-        strangers(one, &field(0), seed, &mut verdict)?;
+        strangers(one, &target(0), seed, &mut verdict)?;
         one.settle(SETTLE_LIMIT)?;
-        field(0).verify_all()?;
+        target(0).verify_all()?;
         two.start(two.nodes())?;
         two.await_ready(START_LIMIT)?;
         two.settle(SETTLE_LIMIT)?;
-        field(1).verify_all()?;
+        target(1).verify_all()?;
         let bad = registers.iter().map(|of| total(&of.tally.lost) + total(&of.tally.wrong));
         let bad: u64 = bad.sum();
         ensure!(bad == 0, "{bad} answers were lost or wrong");
@@ -73,11 +71,11 @@ pub(crate) fn run(program: &Path, folder: &Path, seed: u64) -> Verdict {
 /// The first cluster is killed and starts again, while the second one works without a failure.
 fn side_by_side(
     one: &mut Fleet,
-    first: &Field<'_>,
-    second: &Field<'_>,
+    first: &Target<'_>,
+    second: &Target<'_>,
     seed: u64,
 ) -> Result<String> {
-    let (disturbed, undisturbed) = (Failures::default(), Failures::default());
+    let (disturbed, undisturbed) = (Stats::default(), Stats::default());
     under_load(second, THREADS, THREADS, seed, &undisturbed, || {
         under_load(first, THREADS, THREADS, !seed, &disturbed, || {
             std::thread::sleep(Duration::from_secs(1));
@@ -90,32 +88,37 @@ fn side_by_side(
         first.register.node_died(node);
     }
     undisturbed.ensure_no_read_failed()?;
-    let (written, failed) = (total(&undisturbed.written), total(&undisturbed.writes));
+    let (written, failed) = (total(&undisturbed.writes), total(&undisturbed.failed_writes));
     ensure!(failed == 0 && written > 0, "{failed} writes failed, {written} did not");
-    Ok(format!("{written} written, {} read", total(&undisturbed.read)))
+    Ok(format!("{written} written, {} read", total(&undisturbed.reads)))
 }
 
-fn strangers(fleet: &mut Fleet, field: &Field<'_>, seed: u64, verdict: &mut Verdict) -> Result<()> {
+fn strangers(
+    fleet: &mut Fleet,
+    target: &Target<'_>,
+    seed: u64,
+    verdict: &mut Verdict,
+) -> Result<()> {
     let right = fleet.launches[STRANGER].clone();
     let mut wrong = right.clone();
     wrong.credentials.secret = "another-secret".into();
-    let found = refused(fleet, wrong, "its root user or password differs", field, seed);
+    let found = refused(fleet, wrong, "its root user or password differs", target, seed);
     verdict.check("a node with another password is refused", found);
     let mut wrong = right.clone();
     wrong.environment = vec![("MINIO_STORAGE_CLASS_STANDARD", "EC:2".to_owned())];
-    let found = refused(fleet, wrong, "its arguments differ", field, seed);
+    let found = refused(fleet, wrong, "its arguments differ", target, seed);
     verdict.check("a node of another topology is refused", found);
     if let Some(library) = faketime() {
         let mut wrong = right.clone();
         let ahead = ("FAKETIME", "+10m".to_owned());
         let others = [("DONT_FAKE_MONOTONIC", "1".to_owned()), ("LD_PRELOAD", library)];
         wrong.environment.extend([ahead].into_iter().chain(others));
-        let found = refused(fleet, wrong, "its clock is", field, seed);
+        let found = refused(fleet, wrong, "its clock is", target, seed);
         verdict.check("a node whose clock is 10 minutes off is refused", found);
     } else {
         println!("SKIPPED: a node whose clock is 10 minutes off. There is no libfaketime here.");
     }
-    end_stranger(fleet, field)?;
+    end_stranger(fleet, target)?;
     fleet.launches[STRANGER] = right;
     fleet.start([STRANGER])?;
     fleet.await_ready(START_LIMIT).context("the right node again")?;
@@ -134,10 +137,10 @@ fn refused(
     fleet: &mut Fleet,
     wrong: Launch,
     why: &str,
-    field: &Field<'_>,
+    target: &Target<'_>,
     seed: u64,
 ) -> Result<String> {
-    end_stranger(fleet, field)?;
+    end_stranger(fleet, target)?;
     let others: Vec<usize> = fleet.nodes().filter(|node| *node != STRANGER).collect();
     let marks: Vec<usize> = others.iter().map(|node| fleet.server(*node).log_mark()).collect();
     fleet.launches[STRANGER] = wrong;
@@ -153,18 +156,18 @@ fn refused(
     ensure!(!serves, "it serves nevertheless");
     let mut random = Random::new(seed, 8_200_000);
     for (key, node) in others.iter().cycle().take(16).enumerate() {
-        let mut via = field.client_through(*node);
-        field.write(&mut via, key, &mut random).map_err(anyhow::Error::msg)?;
+        let mut connection = target.connect(*node);
+        target.write(&mut connection, key, &mut random).map_err(anyhow::Error::msg)?;
     }
-    others.iter().try_for_each(|node| field.verify_through(*node))?;
+    others.iter().try_for_each(|node| target.verify_through(*node))?;
     Ok(String::new())
 }
 
 /// Ends the node in the place of the stranger, whichever it is.
-fn end_stranger(fleet: &mut Fleet, field: &Field<'_>) -> Result<()> {
+fn end_stranger(fleet: &mut Fleet, target: &Target<'_>) -> Result<()> {
     if fleet.is_up(STRANGER) {
         fleet.kill([STRANGER])?;
-        field.register.node_died(STRANGER);
+        target.register.node_died(STRANGER);
     }
     Ok(())
 }

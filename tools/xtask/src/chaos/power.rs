@@ -15,7 +15,7 @@ use super::device::run as run_program;
 use super::kill::{READY_LIMIT, kill_under_load};
 use crate::command::find_program;
 use crate::load::register::{Register, total};
-use crate::load::{Complaints, Field, make_bucket};
+use crate::load::{Target, make_bucket};
 use crate::random::Random;
 use crate::server::{Launch, Layout};
 use crate::verdict::Verdict;
@@ -48,19 +48,19 @@ pub(crate) fn run(program: &Path, folder: &Path, seed: u64, cycles: u32) -> Verd
 
 fn cut_repeatedly(launch: &Launch, disks: &Disks, seed: u64, cycles: u32) -> Result<String> {
     disks.check_volatility()?;
-    let (register, complaints) = (Register::new(seed, KEYS), Complaints::default());
-    let ways = slice::from_ref(launch);
-    let field = Field { ways, bucket: BUCKET, register: &register, complaints: &complaints };
+    let register = Register::new(seed, KEYS);
+    let launches = slice::from_ref(launch);
+    let target = Target { launches, bucket: BUCKET, register: &register };
     let mut random = Random::new(seed, 9_000_000);
     let mut server = launch.start()?;
     server.await_ready(6 * READY_LIMIT).context("the first start")?;
     make_bucket(launch, BUCKET)?;
     for cycle in 1..=cycles {
-        kill_under_load(&field, &mut server, (seed, cycle), &mut random, || disks.cut())?;
+        kill_under_load(&target, &mut server, (seed, cycle), &mut random, || disks.cut())?;
         disks.restore()?;
         server = launch.start()?;
         server.await_ready(6 * READY_LIMIT).with_context(|| format!("after cut {cycle}"))?;
-        field.verify_all().with_context(|| format!("after cut {cycle}"))?;
+        target.verify_all().with_context(|| format!("after cut {cycle}"))?;
     }
     server.stop()?;
     let (lost, wrong) = (total(&register.tally.lost), total(&register.tally.wrong));

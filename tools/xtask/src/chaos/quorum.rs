@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 use super::ground::Ground;
 use crate::fleet::{Fleet, Shape};
 use crate::load::register::{Register, total};
-use crate::load::{Complaints, Field, make_bucket, pause, refusal};
+use crate::load::{Target, back_off, make_bucket, refusal};
 use crate::random::Random;
 use crate::s3::Request;
 use crate::verdict::Verdict;
@@ -25,15 +25,13 @@ const NOTICE_LIMIT: Duration = Duration::from_secs(15);
 
 pub(crate) fn run(program: &Path, folder: &Path, seed: u64) -> Verdict {
     let register = Register::new(seed, KEYS);
-    let complaints = Complaints::default();
     let mut verdict = Verdict::default();
     let ended = (|| {
         let fleet = Fleet::new(program, folder, SHAPE, Ground::prepare(SHAPE.nodes)?)?
             .with_both_backends(seed);
-        let ways = fleet.launches.clone();
-        let field =
-            Field { ways: &ways, bucket: BUCKET, register: &register, complaints: &complaints };
-        descend(fleet, &field, seed, &mut verdict)?;
+        let launches = fleet.launches.clone();
+        let target = Target { launches: &launches, bucket: BUCKET, register: &register };
+        descend(fleet, &target, seed, &mut verdict)?;
         let bad = total(&register.tally.lost) + total(&register.tally.wrong);
         ensure!(bad == 0, "{bad} answers were wrong");
         Ok(format!("acknowledged {}", total(&register.tally.acknowledged)))
@@ -42,59 +40,59 @@ pub(crate) fn run(program: &Path, folder: &Path, seed: u64) -> Verdict {
     verdict
 }
 
-fn descend(mut fleet: Fleet, field: &Field<'_>, seed: u64, verdict: &mut Verdict) -> Result<()> {
+fn descend(mut fleet: Fleet, target: &Target<'_>, seed: u64, verdict: &mut Verdict) -> Result<()> {
     let mut random = Random::new(seed, 8_100_000);
     fleet.start(fleet.nodes())?;
     fleet.await_ready(START_LIMIT).context("the first start")?;
     make_bucket(&fleet.launches[0], BUCKET)?;
-    write_all(field, &mut random, &fleet.nodes().collect::<Vec<_>>())?;
+    write_all(target, &mut random, &fleet.nodes().collect::<Vec<_>>())?;
     fleet.settle(SETTLE_LIMIT)?;
     let mut order: Vec<usize> = fleet.nodes().collect();
     random.shuffle(&mut order);
     let (down, up) = order.split_at(SHAPE.nodes / 2);
     fleet.kill(down.iter().copied())?;
     for node in down {
-        field.register.node_died(*node);
+        target.register.node_died(*node);
     }
     let read = up.iter().try_for_each(|node| {
-        field.verify_through(*node).with_context(|| format!("through node {}", node + 1))
+        target.verify_through(*node).with_context(|| format!("through node {}", node + 1))
     });
     verdict.check(&format!("{SHAPE}: 4 down, all is read"), read.map(|()| String::new()));
     for node in up {
-        let refused = ensure_refused(field, *node);
+        let refused = ensure_refused(target, *node);
         verdict.check(&format!("{SHAPE}: 4 up, node {} refuses writes", node + 1), refused);
     }
     fleet.start([down[0]])?;
     fleet.await_ready(START_LIMIT).context("with 5 up")?;
     let up: Vec<usize> = up.iter().copied().chain([down[0]]).collect();
-    let taken = write_all(field, &mut random, &up);
-    let taken = taken.and_then(|()| up.iter().try_for_each(|node| field.verify_through(*node)));
+    let taken = write_all(target, &mut random, &up);
+    let taken = taken.and_then(|()| up.iter().try_for_each(|node| target.verify_through(*node)));
     verdict.check(&format!("{SHAPE}: 5 up, new objects are taken"), taken.map(|()| String::new()));
     fleet.start(down[1..].iter().copied())?;
     fleet.await_ready(START_LIMIT).context("with all up again")?;
     let took = fleet.settle(SETTLE_LIMIT)?;
-    field.register.all_settled();
+    target.register.all_settled();
     println!("settled after {} ms", took.as_millis());
-    field.verify_all()
+    target.verify_all()
 }
 
 /// Writes every key once, through the nodes in turn. What is refused at first is tried again for a while:
 /// it takes nodes a moment to see that others have died, or come back.
-fn write_all(field: &Field<'_>, random: &mut Random, nodes: &[usize]) -> Result<()> {
-    let mut clients: Vec<_> = nodes.iter().map(|node| field.client_through(*node)).collect();
+fn write_all(target: &Target<'_>, random: &mut Random, nodes: &[usize]) -> Result<()> {
+    let mut clients: Vec<_> = nodes.iter().map(|node| target.connect(*node)).collect();
     for key in 0..KEYS {
         let deadline = Instant::now() + NOTICE_LIMIT;
-        let via = &mut clients[key % nodes.len()];
-        while let Err(why) = field.write(via, key, random) {
-            ensure!(Instant::now() < deadline, "through node {}: {why}", via.way + 1);
-            pause();
+        let connection = &mut clients[key % nodes.len()];
+        while let Err(why) = target.write(connection, key, random) {
+            ensure!(Instant::now() < deadline, "through node {}: {why}", connection.node + 1);
+            back_off();
         }
     }
     Ok(())
 }
 
-fn ensure_refused(field: &Field<'_>, node: usize) -> Result<String> {
-    let mut client = field.client_through(node).client;
+fn ensure_refused(target: &Target<'_>, node: usize) -> Result<String> {
+    let mut client = target.connect(node).client;
     let (status, text) = refusal(&mut client, &Request::new("PUT", BUCKET, "refused").body(b"x"))?;
     ensure!(status == 503, "a PUT was answered {status}: {text}");
     let text = text.to_lowercase();

@@ -25,7 +25,7 @@ impl Version {
         out
     }
 
-    /// Whose bytes these say they are.
+    /// The version that the header of `body` names.
     pub(crate) fn claimed_by(body: &[u8]) -> Option<Self> {
         let word = |at: usize| Some(u64::from_le_bytes(body.get(at..at + 8)?.try_into().ok()?));
         Some(Self { key: usize::try_from(word(0)?).ok()?, number: word(8)? })

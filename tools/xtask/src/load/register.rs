@@ -2,17 +2,21 @@
 //! responses.
 //!
 //! Each key has one writer, so its writes have an order. Invariants checked:
-//! - An answer shows the last acknowledged write that ended before the request began, or a later
+//! - A response shows the last acknowledged write that ended before the request began, or a later
 //!   write. Older bytes or "not found" in its place are a **lost** write.
-//! - A write without an outcome may or may not show, but once it was seen it stays.
+//! - A write of unknown outcome may or may not be visible, but once it was seen it stays.
 //! - Bytes that no such write wrote are **wrong**.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, OnceLock};
 
 use super::content::Version;
+use super::lock;
 
-/// What a write leaves behind.
+/// How many violations are printed. All are counted.
+const PRINTED: u64 = 20;
+
+/// The state in which a write leaves its key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Effect {
     Bytes(u64),
@@ -25,69 +29,70 @@ pub(crate) enum Outcome {
     Acknowledged,
     /// It certainly had no effect.
     Refused,
-    /// An error was answered: whether it took effect is open, but later writes follow it.
+    /// The response was an error. The write may have taken effect, but not after a later one.
     Failed,
-    /// No answer: while this server lives it may still take effect, even after later writes.
+    /// No response. While its node is alive, the write may take effect even after later ones.
     Unanswered,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Fate {
-    Open,
-    Known,
-    Floating,
-    /// The node that it was asked of has died, and a later write is acknowledged: it may have reached
-    /// drives that still settle it.
-    Adrift,
+enum State {
+    InFlight,
+    /// It takes effect before the next write, or never.
+    Ordered,
+    /// Its node is alive, and may still apply it after later writes.
+    Unanswered,
+    /// Its node died after a later write was acknowledged. Drives that it reached may still settle it.
+    Orphaned,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Write {
     number: u64,
     effect: Effect,
-    fate: Fate,
-    /// Of which node it was asked.
-    way: usize,
+    state: State,
+    /// The node that the request was sent to.
+    node: usize,
 }
 
 impl Write {
-    /// It may take effect out of its order.
-    fn is_loose(&self) -> bool {
-        matches!(self.fate, Fate::Floating | Fate::Adrift)
+    /// Whether it may take effect after a later write.
+    fn is_unordered(&self) -> bool {
+        matches!(self.state, State::Unanswered | State::Orphaned)
     }
 }
 
-/// Writes below `floor` are overwritten for certain, except those that are loose.
+/// Writes below `floor` are certainly overwritten, except for unordered ones.
 #[derive(Debug)]
-struct Key {
+struct History {
     floor: u64,
-    /// The highest acknowledged; the floor is above it where an unknown write was seen.
+    /// The last acknowledged write. The floor is higher once a read has seen a later one.
     acknowledged: u64,
     next: u64,
     readers: u32,
     writes: Vec<Write>,
 }
 
-impl Key {
+impl History {
     fn new() -> Self {
-        let absent = Write { number: 0, effect: Effect::Absent, fate: Fate::Known, way: 0 };
+        let absent = Write { number: 0, effect: Effect::Absent, state: State::Ordered, node: 0 };
         Self { floor: 0, acknowledged: 0, next: 1, readers: 0, writes: vec![absent] }
     }
 
     fn prune(&mut self) {
         if self.readers == 0 {
             let floor = self.floor;
-            self.writes.retain(|write| write.number >= floor || write.is_loose());
+            self.writes.retain(|write| write.number >= floor || write.is_unordered());
         }
     }
 
     fn candidates(&self, floor: u64) -> Vec<(u64, Effect)> {
-        let visible = |write: &&Write| write.number >= floor || write.is_loose();
+        let visible = |write: &&Write| write.number >= floor || write.is_unordered();
         self.writes.iter().filter(visible).map(|write| (write.number, write.effect)).collect()
     }
 }
 
-/// Counts over a whole phase.
+/// Totals of a register's writes, reads and violations.
 #[derive(Debug, Default)]
 pub(crate) struct Tally {
     pub(crate) acknowledged: AtomicU64,
@@ -95,6 +100,18 @@ pub(crate) struct Tally {
     pub(crate) verified: AtomicU64,
     pub(crate) lost: AtomicU64,
     pub(crate) wrong: AtomicU64,
+    pub(super) first_violation: OnceLock<String>,
+}
+
+impl Tally {
+    /// Reports a violation that has been counted as lost or wrong.
+    pub(super) fn report(&self, violation: String) {
+        if total(&self.lost) + total(&self.wrong) <= PRINTED || self.first_violation.get().is_none()
+        {
+            println!("  ! {violation}");
+        }
+        self.first_violation.get_or_init(|| violation);
+    }
 }
 
 pub(crate) fn count(counter: &AtomicU64) {
@@ -108,30 +125,30 @@ pub(crate) fn total(counter: &AtomicU64) -> u64 {
 #[derive(Debug)]
 pub(crate) struct Register {
     seed: u64,
-    keys: Vec<Mutex<Key>>,
+    keys: Vec<Mutex<History>>,
     pub(crate) tally: Tally,
 }
 
 /// A read in progress: the key's floor when it began.
 #[derive(Debug)]
-pub(crate) struct Reading {
+pub(crate) struct PendingRead {
     key: usize,
     floor: u64,
 }
 
-/// What an answer showed.
+/// What a response showed of a key.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Seen<'a> {
     Bytes(&'a [u8]),
-    /// In a listing or a head, which show no bytes.
-    Listed(u64),
+    /// From a listing or a HEAD.
+    Length(u64),
     Absent,
     Unlisted,
 }
 
 impl Register {
     pub(crate) fn new(seed: u64, keys: usize) -> Self {
-        let keys = (0..keys).map(|_| Mutex::new(Key::new())).collect();
+        let keys = (0..keys).map(|_| Mutex::new(History::new())).collect();
         Self { seed, keys, tally: Tally::default() }
     }
 
@@ -139,7 +156,7 @@ impl Register {
         self.keys.len()
     }
 
-    /// Names that share prefixes, as folders do.
+    /// The names are spread over seven folders.
     pub(crate) fn name(key: usize) -> String {
         format!("folder-{:02}/key-{key:05}", key % 7)
     }
@@ -150,16 +167,16 @@ impl Register {
         (key < self.len() && Self::name(key) == name).then_some(key)
     }
 
-    fn key(&self, key: usize) -> MutexGuard<'_, Key> {
-        self.keys[key].lock().unwrap_or_else(PoisonError::into_inner)
+    fn history(&self, key: usize) -> MutexGuard<'_, History> {
+        lock(&self.keys[key])
     }
 
-    /// Opens a write that is asked of the node `way`; its bytes are those of the version returned.
-    pub(crate) fn begin_write(&self, key: usize, effect: Effect, way: usize) -> Version {
-        let mut state = self.key(key);
-        let number = state.next;
-        state.next += 1;
-        state.writes.push(Write { number, effect, fate: Fate::Open, way });
+    /// Records a write that is about to be sent to `node`, and returns the version that it writes.
+    pub(crate) fn begin_write(&self, key: usize, effect: Effect, node: usize) -> Version {
+        let mut history = self.history(key);
+        let number = history.next;
+        history.next += 1;
+        history.writes.push(Write { number, effect, state: State::InFlight, node });
         Version { key, number }
     }
 
@@ -168,119 +185,120 @@ impl Register {
     }
 
     pub(crate) fn end_write(&self, version: Version, outcome: Outcome) {
-        let mut state = self.key(version.key);
+        let mut history = self.history(version.key);
         match outcome {
-            Outcome::Refused => state.writes.retain(|write| write.number != version.number),
+            Outcome::Refused => history.writes.retain(|write| write.number != version.number),
             Outcome::Acknowledged => {
                 count(&self.tally.acknowledged);
-                state.floor = state.floor.max(version.number);
-                state.acknowledged = version.number;
-                set_fate(&mut state, version.number, Fate::Known);
+                history.floor = history.floor.max(version.number);
+                history.acknowledged = version.number;
+                set_state(&mut history, version.number, State::Ordered);
             }
             Outcome::Failed | Outcome::Unanswered => {
                 count(&self.tally.unknown);
-                let floats = outcome == Outcome::Unanswered;
-                let fate = if floats { Fate::Floating } else { Fate::Known };
-                set_fate(&mut state, version.number, fate);
+                let next =
+                    if outcome == Outcome::Failed { State::Ordered } else { State::Unanswered };
+                set_state(&mut history, version.number, next);
             }
         }
-        state.prune();
+        history.prune();
     }
 
-    /// The server has died: nothing that it was asked before can take effect any more.
+    /// The only server has died, so no earlier request can take effect late.
     pub(crate) fn server_died(&self) {
         for key in 0..self.len() {
-            let mut state = self.key(key);
-            for write in &mut state.writes {
-                write.fate = Fate::Known;
+            let mut history = self.history(key);
+            for write in &mut history.writes {
+                write.state = State::Ordered;
             }
-            state.prune();
+            history.prune();
         }
     }
 
-    /// One of several nodes has died: what it was asked keeps the order in which it was asked, but for
-    /// what a later write may have overtaken, until everything is settled.
-    pub(crate) fn node_died(&self, way: usize) {
+    /// One of several nodes has died. Its unanswered writes become ordered, except those that a later
+    /// write has overtaken, which may take effect until [`Self::all_settled`].
+    pub(crate) fn node_died(&self, node: usize) {
         for key in 0..self.len() {
-            let mut state = self.key(key);
-            let floor = state.floor;
-            for write in &mut state.writes {
-                if write.way == way && write.fate == Fate::Floating {
-                    write.fate = if write.number >= floor { Fate::Known } else { Fate::Adrift };
+            let mut history = self.history(key);
+            let floor = history.floor;
+            for write in &mut history.writes {
+                if write.node == node && write.state == State::Unanswered {
+                    write.state =
+                        if write.number >= floor { State::Ordered } else { State::Orphaned };
                 }
             }
-            state.prune();
+            history.prune();
         }
     }
 
-    /// Every drive has answered that nothing of it is unsettled.
+    /// Every drive has reported that it has no unsettled records.
     pub(crate) fn all_settled(&self) {
         for key in 0..self.len() {
-            let mut state = self.key(key);
-            for write in &mut state.writes {
-                if write.fate == Fate::Adrift {
-                    write.fate = Fate::Known;
+            let mut history = self.history(key);
+            for write in &mut history.writes {
+                if write.state == State::Orphaned {
+                    write.state = State::Ordered;
                 }
             }
-            state.prune();
+            history.prune();
         }
     }
 
-    pub(crate) fn begin_read(&self, key: usize) -> Reading {
-        let mut state = self.key(key);
-        state.readers += 1;
-        Reading { key, floor: state.floor }
+    pub(crate) fn begin_read(&self, key: usize) -> PendingRead {
+        let mut history = self.history(key);
+        history.readers += 1;
+        PendingRead { key, floor: history.floor }
     }
 
-    /// A read without an answer shows nothing.
-    pub(crate) fn abandon_read(&self, reading: Reading) {
-        self.finish_read(&reading);
+    /// Ends a read that failed.
+    pub(crate) fn abandon_read(&self, read: PendingRead) {
+        self.finish_read(&read);
     }
 
     /// Checks a read's result, and counts and reports lost or wrong data.
-    pub(crate) fn end_read(&self, reading: Reading, seen: Seen<'_>) -> Result<(), String> {
-        let candidates = self.finish_read(&reading);
+    pub(crate) fn end_read(&self, read: PendingRead, seen: Seen<'_>) -> Result<(), String> {
+        let candidates = self.finish_read(&read);
         count(&self.tally.verified);
-        let key = reading.key;
+        let key = read.key;
         let shows = |number: u64, effect: Effect| match (effect, seen) {
             (Effect::Absent, Seen::Absent | Seen::Unlisted) => true,
-            (Effect::Bytes(length), Seen::Listed(seen)) => length == seen,
+            (Effect::Bytes(length), Seen::Length(seen)) => length == seen,
             (Effect::Bytes(length), Seen::Bytes(body)) => {
                 length == body.len() as u64
                     && Version { key, number }.bytes(self.seed, length) == body
             }
             _ => false,
         };
-        // Among several that look alike, only the oldest is proven to have been reached.
+        // If several writes match, the read proves only that the oldest took effect.
         match candidates.iter().find(|(number, effect)| shows(*number, *effect)) {
             Some((number, _)) => {
-                let mut state = self.key(key);
-                state.floor = state.floor.max(*number);
-                state.prune();
+                let mut history = self.history(key);
+                history.floor = history.floor.max(*number);
+                history.prune();
                 Ok(())
             }
-            None => Err(self.blame(&reading, seen, &candidates)),
+            None => Err(self.classify(&read, seen, &candidates)),
         }
     }
 
-    /// Ends a read and returns what it may show: everything since the floor at its beginning.
-    fn finish_read(&self, reading: &Reading) -> Vec<(u64, Effect)> {
-        let mut state = self.key(reading.key);
-        let candidates = state.candidates(reading.floor);
-        state.readers -= 1;
-        state.prune();
+    /// Ends a read, and returns the writes that it may show.
+    fn finish_read(&self, read: &PendingRead) -> Vec<(u64, Effect)> {
+        let mut history = self.history(read.key);
+        let candidates = history.candidates(read.floor);
+        history.readers -= 1;
+        history.prune();
         candidates
     }
 
-    fn blame(&self, reading: &Reading, seen: Seen<'_>, candidates: &[(u64, Effect)]) -> String {
-        let key = reading.key;
+    fn classify(&self, read: &PendingRead, seen: Seen<'_>, candidates: &[(u64, Effect)]) -> String {
+        let key = read.key;
         let name = Self::name(key);
         let (kind, shown) = match seen {
             Seen::Absent => (&self.tally.lost, "not found".to_owned()),
             Seen::Unlisted => (&self.tally.lost, "not listed".to_owned()),
-            Seen::Listed(length) => (&self.tally.wrong, format!("shown with {length} bytes")),
+            Seen::Length(length) => (&self.tally.wrong, format!("shown with {length} bytes")),
             Seen::Bytes(body) => match Version::claimed_by(body) {
-                Some(version) if version.key == key && version.number < reading.floor => {
+                Some(version) if version.key == key && version.number < read.floor => {
                     (&self.tally.lost, format!("the older version {}", version.number))
                 }
                 claimed => {
@@ -289,15 +307,15 @@ impl Register {
             },
         };
         count(kind);
-        let acknowledged = self.key(key).acknowledged;
-        let why = if reading.floor > acknowledged { "was seen" } else { "was acknowledged" };
-        format!("{name}: {shown}, though {} {why}; allowed are {candidates:?}", reading.floor)
+        let acknowledged = self.history(key).acknowledged;
+        let why = if read.floor > acknowledged { "was seen" } else { "was acknowledged" };
+        format!("{name}: {shown}, though {} {why}; allowed are {candidates:?}", read.floor)
     }
 }
 
-fn set_fate(key: &mut Key, number: u64, fate: Fate) {
-    let write = key.writes.iter_mut().find(|write| write.number == number);
-    write.expect("an open write stays in the register").fate = fate;
+fn set_state(history: &mut History, number: u64, state: State) {
+    let write = history.writes.iter_mut().find(|write| write.number == number);
+    write.expect("an open write stays in the register").state = state;
 }
 
 #[cfg(test)]
@@ -314,8 +332,7 @@ mod tests {
     }
 
     fn read(register: &Register, seen: Seen<'_>) -> Result<(), String> {
-        let reading = register.begin_read(0);
-        register.end_read(reading, seen)
+        register.end_read(register.begin_read(0), seen)
     }
 
     fn counts(register: &Register) -> (u64, u64) {
@@ -380,7 +397,7 @@ mod tests {
         read(&register, Seen::Bytes(&two)).expect("or not");
         register.all_settled();
         assert!(read(&register, Seen::Bytes(&one)).is_err());
-        read(&register, Seen::Bytes(&three)).expect("the last, which nothing followed");
+        read(&register, Seen::Bytes(&three)).expect("no write followed it");
         assert!(read(&register, Seen::Bytes(&two)).is_err(), "it went back");
     }
 
@@ -391,7 +408,7 @@ mod tests {
         let (early, late) = (register.begin_read(0), register.begin_read(0));
         let two = write(&register, Effect::Bytes(50), Outcome::Acknowledged);
         write(&register, Effect::Absent, Outcome::Acknowledged);
-        register.end_read(early, Seen::Bytes(&one)).expect("current at its beginning");
+        register.end_read(early, Seen::Bytes(&one)).expect("current when the read began");
         register.end_read(late, Seen::Bytes(&two)).expect("current for a while");
         assert!(read(&register, Seen::Bytes(&two)).is_err());
     }

@@ -9,7 +9,7 @@ use super::corrupt::{Damage, is_intact};
 use super::{LIMIT, READERS, Scenario, Trial, await_that};
 use crate::fleet::Shape;
 use crate::load::register::{Effect, Register};
-use crate::load::{Failures, under_load};
+use crate::load::{Stats, under_load};
 
 const SHAPE: Shape = Shape { nodes: 1, drives: 4, parity: 2 };
 
@@ -80,9 +80,9 @@ fn read_and_overwrite(trial: &mut Trial<'_>) -> Result<String> {
 /// data, so only compaction can free space for new objects.
 fn corrupt_shards(trial: &mut Trial<'_>) -> Result<String> {
     let (own, live) = (trial.own, trial.live);
-    let mut via = own.client();
+    let mut connection = own.connect(0);
     for key in 0..live.register.len() {
-        live.change(&mut via, key, Effect::Bytes(20_000))?;
+        live.change(&mut connection, key, Effect::Bytes(20_000))?;
     }
     let count = fill(trial)?;
     stop_settled(trial)?;
@@ -95,9 +95,9 @@ fn corrupt_shards(trial: &mut Trial<'_>) -> Result<String> {
         }
     }
     restart_with(trial, &damage, &[0, 1])?;
-    let (start, failures) = (Instant::now(), Failures::default());
+    let (start, stats) = (Instant::now(), Stats::default());
     // The readers keep to the other bucket: a read of a corrupt object would have it healed.
-    under_load(&live, 0, READERS, trial.settings.seed, &failures, || {
+    under_load(&live, 0, READERS, trial.settings.seed, &stats, || {
         trial.change((0..count).filter(|key| key % 4 != 0), Effect::Absent)?;
         (0..count / 2).try_for_each(|written| {
             let what = format!("there is space for new object {} of {}", written + 1, count / 2);
@@ -105,7 +105,7 @@ fn corrupt_shards(trial: &mut Trial<'_>) -> Result<String> {
         })
     })?;
     let took = start.elapsed().as_millis();
-    failures.ensure_no_read_failed()?;
+    stats.ensure_no_read_failed()?;
     trial.verify_through(0)?;
     Ok(format!("{count} objects filled the drives; space for {} more after {took} ms", count / 2))
 }
@@ -123,7 +123,7 @@ fn fill(trial: &Trial<'_>) -> Result<usize> {
 
 /// False if the answer is 507; any other failure is an error.
 fn put_unless_full(trial: &Trial<'_>, key: usize) -> Result<bool> {
-    match trial.own.change(&mut trial.own.client(), key, FILLING_OBJECT) {
+    match trial.own.change(&mut trial.own.connect(0), key, FILLING_OBJECT) {
         Err(error) if error.root_cause().to_string().starts_with("507 ") => Ok(false),
         written => written.map(|()| true),
     }

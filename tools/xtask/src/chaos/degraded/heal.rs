@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 use super::{LIMIT, LIVE_KEYS, Scenario, Trial, await_that, while_repeating};
 use crate::fleet::Shape;
 use crate::load::register::Effect;
-use crate::load::{PART_BYTES, PATIENCE, make_bucket, shown};
+use crate::load::{PART_BYTES, TIMEOUT, describe, make_bucket};
 use crate::s3::{Client, Request, Transport};
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
@@ -73,10 +73,10 @@ fn heal_under_load(trial: &mut Trial<'_>) -> Result<String> {
 fn tagger(trial: &Trial<'_>) -> Result<impl FnMut() -> Result<()> + Send + use<>> {
     let launch = &trial.fleet.launches[0];
     make_bucket(launch, TAGGED_BUCKET)?;
-    let mut client = launch.client(PATIENCE);
+    let mut client = launch.client(TIMEOUT);
     let part = vec![0; PART_BYTES];
     let answer = client.multipart(TAGGED_BUCKET, TAGGED_KEY, &[part.as_slice(); PARTS]);
-    ensure!(answer.as_ref().is_ok_and(|it| it.status == 200), "an upload: {}", shown(&answer));
+    ensure!(answer.as_ref().is_ok_and(|it| it.status == 200), "an upload: {}", describe(&answer));
     let mut count = 0;
     Ok(move || {
         count += 1;
@@ -91,7 +91,7 @@ fn tag(client: &mut Client, value: u64) -> Result<()> {
     );
     let put = Request::new("PUT", TAGGED_BUCKET, TAGGED_KEY).query(&[("tagging", "")]);
     let answer = client.call(&put.body(tags.as_bytes()));
-    ensure!(answer.as_ref().is_ok_and(|it| it.status == 200), "tagging: {}", shown(&answer));
+    ensure!(answer.as_ref().is_ok_and(|it| it.status == 200), "tagging: {}", describe(&answer));
     Ok(())
 }
 
@@ -108,7 +108,7 @@ fn stop_when_allowed(trial: &mut Trial<'_>) -> Result<String> {
         trial.fleet.settle(LIMIT)?;
     }
     // Writes that are under way at the kill may fail.
-    let (took, _failures) = trial.under_load(&[1, 2], |trial| {
+    let (took, _stats) = trial.under_load(&[1, 2], |trial| {
         let start = Instant::now();
         if !trial.settings.control {
             trial.fleet.start([ABSENT])?;

@@ -12,7 +12,7 @@ use anyhow::{Context, Result, ensure};
 use super::{LIMIT, Scenario, Trial, await_that, while_repeating};
 use crate::fleet::Shape;
 use crate::load::register::{Effect, Outcome, Register};
-use crate::load::{outcome_of, shown};
+use crate::load::{describe, outcome_of};
 use crate::s3::Request;
 
 const NODES: usize = 4;
@@ -39,8 +39,8 @@ fn roll(trial: &mut Trial<'_>) -> Result<String> {
     let own = trial.own;
     for turn in 0..restarts {
         let [stopped, asked, paused, other] = [0, 1, 2, 3].map(|step| (turn + step) % NODES);
-        let mut via = own.client_through(other);
-        let put = move || own.change(&mut via, REPEATED, Effect::Bytes(12 * MIB as u64));
+        let mut connection = own.connect(other);
+        let put = move || own.change(&mut connection, REPEATED, Effect::Bytes(12 * MIB as u64));
         while_repeating(put, || {
             trial.under_strict_load(&[asked, other], |trial| {
                 put_across_stop(trial, asked, paused, stopped)?;
@@ -68,7 +68,7 @@ fn put_across_stop(
     let (name, body) = (Register::name(stopped), own.register.bytes(version, length));
     let (before, rest) = body.split_at(8 * MIB);
     let (during, after) = rest.split_at(24 * MIB);
-    let mut client = own.client_through(asked).client;
+    let mut client = own.connect(asked).client;
     client.begin(&Request::new("PUT", own.bucket, &name).body(&body)).map_err(io::Error::from)?;
     client.send(before).context("before the pause")?;
     thread::scope(|scope| {
@@ -91,6 +91,6 @@ fn put_across_stop(
     let answer = client.finish(&Vec::from_iter(pieces).concat());
     let outcome = outcome_of(&answer);
     own.register.end_write(version, outcome);
-    ensure!(outcome == Outcome::Acknowledged, "the PUT across the stop: {}", shown(&answer));
+    ensure!(outcome == Outcome::Acknowledged, "the PUT across the stop: {}", describe(&answer));
     Ok(())
 }

@@ -11,7 +11,7 @@ use super::{LIMIT, LIVE_KEYS, READERS, Scenario, Trial, await_that};
 use crate::chaos::device::run;
 use crate::fleet::Shape;
 use crate::load::register::Effect;
-use crate::load::{Failures, under_load};
+use crate::load::{Stats, under_load};
 
 pub(crate) const SCENARIOS: &[Scenario] = &[Scenario {
     name: "a node is restored from a snapshot",
@@ -68,7 +68,7 @@ fn restore(trial: &mut Trial<'_>) -> Result<String> {
 /// has to be current.
 fn catch_up(trial: &mut Trial<'_>) -> Result<()> {
     let (own, seed) = (trial.own, trial.settings.seed);
-    under_load(&own, 0, READERS, seed, &Failures::default(), || {
+    under_load(&own, 0, READERS, seed, &Stats::default(), || {
         trial.start(RESTORED)?;
         await_writes(trial)?;
         trial.fleet.await_healed(LIVE_KEYS, LIMIT).map(drop)
@@ -78,10 +78,10 @@ fn catch_up(trial: &mut Trial<'_>) -> Result<()> {
 /// Waits until each node sees all drives and accepts a write.
 fn await_writes(trial: &Trial<'_>) -> Result<()> {
     for node in trial.fleet.nodes() {
-        let mut via = trial.own.client_through(node);
+        let mut connection = trial.own.connect(node);
         await_that(&format!("node {} accepts a write", node + 1), || {
             trial.ensure_sound()?;
-            Ok(trial.own.change(&mut via, PROBE, OBJECT).is_ok())
+            Ok(trial.own.change(&mut connection, PROBE, OBJECT).is_ok())
         })?;
     }
     trial.fleet.await_whole(LIMIT).map(drop)

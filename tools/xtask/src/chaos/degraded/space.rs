@@ -11,7 +11,7 @@ use super::small_drives::{DRIVE_BYTES, bring_back, take_offline};
 use super::{LIMIT, POLL, READERS, Scenario, Trial};
 use crate::fleet::{Fleet, Shape};
 use crate::load::register::Effect;
-use crate::load::{Failures, under_load};
+use crate::load::{Stats, under_load};
 use crate::random::Random;
 
 pub(crate) const SCENARIOS: &[Scenario] = &[Scenario {
@@ -44,20 +44,20 @@ fn outage(trial: &mut Trial<'_>) -> Result<String> {
         take_offline(&drive)?;
         trial.fleet.await_online(3, LIMIT)?;
     }
-    let (own, seed, failures) = (trial.own, trial.settings.seed, Failures::default());
-    under_load(&own, 0, READERS, seed, &failures, || {
+    let (own, seed, stats) = (trial.own, trial.settings.seed, Stats::default());
+    under_load(&own, 0, READERS, seed, &stats, || {
         trial.change(0..OLD / 3, Effect::Absent)?;
         trial.change(OLD / 3..2 * OLD / 3, OLD_OBJECT)?;
         churn(trial, goal)
     })?;
-    failures.ensure_no_read_failed()?;
-    under_load(&own, 0, READERS, seed, &failures, || {
+    stats.ensure_no_read_failed()?;
+    under_load(&own, 0, READERS, seed, &stats, || {
         if !trial.settings.control {
             bring_back(&drive)?;
         }
         trial.fleet.settle(LIMIT).context("after the drive's return")
     })?;
-    failures.ensure_no_read_failed().context("during the drive's return")?;
+    stats.ensure_no_read_failed().context("during the drive's return")?;
     // Every read needs the returned drive now.
     trial.fleet.stop([0])?;
     trial.verify_through(DEGRADED).context("with the other node stopped")?;
@@ -73,7 +73,7 @@ fn churn(trial: &Trial<'_>, goal: u64) -> Result<()> {
     while written < goal {
         pace.await_space(&trial.fleet)?;
         // A new connection: the server closes one that was idle during a long wait.
-        let via = &mut trial.own.client_through(step);
+        let connection = &mut trial.own.connect(step);
         let lengths = [(); 2].map(|()| (256 << 10) + random.below(768 << 10));
         [
             (passing(step), Effect::Bytes(lengths[0])),
@@ -81,7 +81,7 @@ fn churn(trial: &Trial<'_>, goal: u64) -> Result<()> {
             (passing(step + PASSING - KEPT), Effect::Absent),
         ]
         .into_iter()
-        .try_for_each(|(key, effect)| trial.own.change(via, key, effect))
+        .try_for_each(|(key, effect)| trial.own.change(connection, key, effect))
         .with_context(|| format!("after {} MiB, of which under 10 are live", written >> 20))?;
         let bytes = lengths[0] + lengths[1];
         pace.recent.push_back((Instant::now(), bytes));
