@@ -1,11 +1,18 @@
 //! Generates a version's bytes from the run's seed, the key and the version number.
 //!
 //! The first 16 bytes identify the key and version, so unexpected data can be traced to its source.
+//! The rest is copied from a pool of random bytes, which costs far less CPU than generating it. Each
+//! block ends with a hash of the version and the offset, so a misplaced block never matches.
+
+use std::sync::LazyLock;
 
 use crate::random::{self, Random, mix};
 
 const HEADER_BYTES: usize = 16;
+const BLOCK_BYTES: usize = 4096;
 const MIB: u64 = 1 << 20;
+
+static POOL: LazyLock<Vec<u8>> = LazyLock::new(|| random::bytes(2, 16 << 20));
 
 /// A version of a key: `key` is the register's index, `number` counts the key's writes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -17,7 +24,16 @@ pub(crate) struct Version {
 impl Version {
     pub(crate) fn bytes(self, seed: u64, length: u64) -> Vec<u8> {
         let own = mix(seed ^ mix(self.key as u64) ^ mix(!self.number));
-        let mut out = random::bytes(own, length as usize);
+        let length = length as usize;
+        let mut out = Vec::with_capacity(length);
+        while out.len() < length {
+            let from = ((own >> 1) as usize + out.len()) % (POOL.len() - BLOCK_BYTES);
+            let block = BLOCK_BYTES.min(length - out.len());
+            let stamp = mix(own ^ out.len() as u64).to_le_bytes();
+            let stamp = &stamp[..block.min(stamp.len())];
+            out.extend_from_slice(&POOL[from..][..block - stamp.len()]);
+            out.extend_from_slice(stamp);
+        }
         if out.len() >= HEADER_BYTES {
             out[..8].copy_from_slice(&(self.key as u64).to_le_bytes());
             out[8..16].copy_from_slice(&self.number.to_le_bytes());
@@ -61,5 +77,14 @@ mod tests {
         assert_ne!(version.bytes(2, 100), body);
         assert_eq!(Version::claimed_by(&body[..10]), None);
         assert!(version.bytes(1, 0).is_empty());
+    }
+
+    #[test]
+    fn no_block_repeats_in_bodies_that_are_longer_than_the_pool() {
+        let bodies = [1, 2].map(|number| Version { key: 0, number }.bytes(1, 20 * MIB + 3));
+        assert_eq!(bodies[0].len() as u64, 20 * MIB + 3);
+        let mut blocks = Vec::from_iter(bodies.iter().flat_map(|body| body.chunks(BLOCK_BYTES)));
+        blocks.sort_unstable();
+        assert!(blocks.is_sorted_by(|a, b| a < b));
     }
 }
