@@ -2,13 +2,14 @@
 //!
 //! A version's bytes follow from its key and number ([`content`]), so a [`register`] of each key's
 //! writes is enough to check the [`requests`]. The chaos phases send them from [`background`] threads,
-//! which continue after a failure.
+//! which continue after a failure. The upgrade and the soak use a [`StrictClient`], which allows none.
 
 mod background;
 mod content;
 pub(crate) mod register;
 mod requests;
 mod stats;
+mod strict;
 mod target;
 
 use std::io;
@@ -21,6 +22,7 @@ use anyhow::Result;
 pub(crate) use self::background::{StopAtEnd, under_load};
 pub(crate) use self::requests::{PART_BYTES, describe, outcome_of};
 pub(crate) use self::stats::Stats;
+pub(crate) use self::strict::StrictClient;
 pub(crate) use self::target::Target;
 use crate::s3::{Client, Request};
 use crate::server::Launch;

@@ -10,6 +10,7 @@
 //!
 //! From the first release, one node is also rolled back, and the drives must keep format 1 until the last node is upgraded.
 
+mod balancer;
 mod load;
 mod parity;
 pub(crate) mod released;
@@ -26,12 +27,12 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 
-use self::load::{Balancer, PLAIN, ROUND, VERSIONED, Writer};
+use self::balancer::Balancer;
+use self::load::{ROUND, Writer};
 use self::released::{FIRST, NEEDS_REMEDIES, RELEASES};
 use self::transfers::Transfers;
 use crate::chaos::Ground;
 use crate::fleet::{Fleet, Shape};
-use crate::s3::Request;
 use crate::verdict::Verdict;
 use crate::{command, random, server};
 
@@ -127,15 +128,7 @@ fn upgrade(
         parity::raise(programs.new, &fleet.launches[0])?;
     }
     let balancer = Balancer::new(&fleet.launches, programs.is_from_first);
-    for bucket in [PLAIN, VERSIONED] {
-        balancer.call(0, Request::new("PUT", bucket, ""), 200)?;
-    }
-    let enabled = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
-    balancer.call(
-        0,
-        Request::new("PUT", VERSIONED, "").query(&[("versioning", "")]).body(enabled),
-        200,
-    )?;
+    load::create_buckets(&balancer)?;
 
     let mut writers: Vec<Writer<'_>> =
         (0..WRITERS as u64).map(|number| Writer::new(&balancer, seed, number)).collect();
@@ -159,7 +152,7 @@ fn upgrade(
             .try_for_each(|writer| writer.join().expect("it did not panic"))
             .and(outcome)
     })?;
-    let requests: u64 = writers.iter().map(|writer| writer.requests).sum();
+    let requests: u64 = writers.iter().map(Writer::requests).sum();
 
     fleet.settle(LIMIT)?;
     if remedy == Some(Remedy::RaisedParity) {

@@ -156,6 +156,12 @@ impl Register {
         self.keys.len()
     }
 
+    /// Adds an absent key.
+    pub(super) fn add_key(&mut self) -> usize {
+        self.keys.push(Mutex::new(History::new()));
+        self.keys.len() - 1
+    }
+
     /// The names are spread over seven folders.
     pub(crate) fn name(key: usize) -> String {
         format!("folder-{:02}/key-{key:05}", key % 7)
