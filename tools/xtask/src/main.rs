@@ -23,7 +23,6 @@ mod fuzz;
 mod images;
 mod lint;
 mod load;
-mod overwriter;
 mod package;
 mod proc;
 mod random;

@@ -4,6 +4,7 @@
 
 mod features;
 mod levels;
+mod overwriter;
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -16,7 +17,6 @@ use clap::Args;
 
 use crate::chaos::{Ground, run_apart};
 use crate::fleet::{Fleet, Shape};
-use crate::overwriter::{self, Overwriter};
 use crate::server::{self, Launch};
 use crate::slow::SlowClients;
 use crate::verdict::Verdict;
@@ -24,6 +24,7 @@ use crate::volume::{Volume, drive_space};
 use crate::{clients, command, random};
 use features::Features;
 use levels::Levels;
+use overwriter::Overwriter;
 
 const SHAPE: Shape = Shape { nodes: 4, drives: 4, parity: 4 };
 /// Clients use one pair of nodes while faults hit the other.
@@ -174,7 +175,7 @@ fn soak(
     let features =
         Features::configure(&nodes[0], &folder.join("target"), fleet.ground.own_address())?;
     let (slow, load) = (SlowClients::prepare(&nodes[0], SLOW_OBJECT_BYTES)?, Load::default());
-    let overwriter = |number| Overwriter::new(&nodes[0], seed, number, 4 << 10..12 << 20);
+    let overwriter = |number| Overwriter::new(&nodes[0], seed, number);
     let mut overwriters = Vec::from_iter((0..OVERWRITERS).map(overwriter));
     let (mut began, mut faults) = (None::<Instant>, 0);
     while faults < SHAPE.nodes || began.is_some_and(|began| began.elapsed() < length) {
@@ -200,7 +201,10 @@ fn soak(
         })?;
         faults += 2;
     }
-    overwriters.iter_mut().try_for_each(Overwriter::check_all)?;
+    overwriters
+        .iter_mut()
+        .zip(nodes.iter().cycle())
+        .try_for_each(|(it, node)| it.verify_all(node))?;
     fleet.settle(LIMIT)?;
     fleet.stop(fleet.nodes())?;
     for launch in &fleet.launches {
@@ -269,9 +273,9 @@ fn overwrite(client: &mut Overwriter, node: &Launch, number: usize, load: &Load)
         }
         let written = client.put(fill < FILL)? + client.put(fill < FILL - 0.02)?;
         load.written_bytes.fetch_add(written, Relaxed);
-        load.live_bytes[number].store(client.live_bytes, Relaxed);
+        load.live_bytes[number].store(client.live_bytes(), Relaxed);
         if fill > FILL - 0.08 {
-            client.check_one()?;
+            client.verify_one()?;
             let due = Duration::from_secs_f64(written as f64 / OVERWRITE_BYTES_PER_SECOND);
             thread::sleep(due.saturating_sub(began.elapsed()));
         }
