@@ -17,14 +17,14 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 
 pub(crate) use self::background::{StopAtEnd, under_load};
-pub(crate) use self::requests::{PART_BYTES, describe, outcome_of};
-pub(crate) use self::stats::Stats;
+pub(crate) use self::requests::{PART_BYTES, Upload, describe, outcome_of};
+pub(crate) use self::stats::{Kind, Stats};
 pub(crate) use self::strict::StrictClient;
 pub(crate) use self::target::Target;
-use crate::s3::{Client, Request};
+use crate::s3::Request;
 use crate::server::Launch;
 
 pub(crate) const WRITERS: usize = 16;
@@ -45,17 +45,19 @@ pub(crate) fn back_off() {
 pub(crate) fn make_bucket(launch: &Launch, bucket: &str) -> Result<()> {
     let deadline = Instant::now() + Duration::from_secs(10);
     let mut client = launch.client(TIMEOUT);
-    loop {
-        match client.make_bucket(bucket) {
-            Ok(()) => return Ok(()),
-            Err(error) if Instant::now() > deadline => return Err(error),
-            Err(_) => back_off(),
-        }
+    while let Err(error) = client.make_bucket(bucket) {
+        ensure!(Instant::now() <= deadline, error);
+        back_off();
     }
+    Ok(())
 }
 
-/// The status and body of the response to a request that is expected to be refused.
-pub(crate) fn refusal(client: &mut Client, request: &Request<'_>) -> Result<(u16, String)> {
-    let answer = client.call(request).map_err(io::Error::from)?;
-    Ok((answer.status, String::from_utf8_lossy(&answer.body).into_owned()))
+/// Checks that a PUT gets a 503 that names the erasure set, and returns its body in lower case.
+pub(crate) fn refused_put(target: &Target<'_>, node: usize) -> Result<String> {
+    let put = Request::new("PUT", target.bucket, "refused").body(b"x");
+    let answer = target.connect(node).client.call(&put).map_err(io::Error::from)?;
+    let text = String::from_utf8_lossy(&answer.body).to_lowercase();
+    ensure!(answer.status == 503, "a PUT was answered {}: {text}", answer.status);
+    ensure!(text.contains("set 1"), "the text does not name the set: {text}");
+    Ok(text)
 }

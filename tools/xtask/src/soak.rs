@@ -201,10 +201,9 @@ fn soak(
         })?;
         faults += 2;
     }
-    overwriters
-        .iter_mut()
-        .zip(nodes.iter().cycle())
-        .try_for_each(|(it, node)| it.verify_all(node))?;
+    for (overwriter, node) in overwriters.iter_mut().zip(nodes.iter().cycle()) {
+        overwriter.verify_all(node)?;
+    }
     fleet.settle(LIMIT)?;
     fleet.stop(fleet.nodes())?;
     for launch in &fleet.launches {

@@ -152,7 +152,7 @@ fn upgrade(
             .try_for_each(|writer| writer.join().expect("it did not panic"))
             .and(outcome)
     })?;
-    let requests: u64 = writers.iter().map(Writer::requests).sum();
+    let requests = balancer.requests.load(SeqCst);
 
     fleet.settle(LIMIT)?;
     if remedy == Some(Remedy::RaisedParity) {

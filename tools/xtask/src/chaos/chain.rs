@@ -14,7 +14,7 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::load::{Stats, StopAtEnd, TIMEOUT, back_off, describe};
+use crate::load::{self, Stats, StopAtEnd, TIMEOUT, describe};
 use crate::random::{self, Random};
 use crate::s3::{Answer, Client, Request, Unanswered};
 use crate::server::Launch;
@@ -83,10 +83,8 @@ impl Chains {
                     self.change_until(stop, (node, &mut launch.client(TIMEOUT)), random, stats);
                 });
             }
-            let stop_at_end = StopAtEnd(&stop);
-            let out = body();
-            drop(stop_at_end);
-            out
+            let _stop = StopAtEnd(&stop);
+            body()
         })
     }
 
@@ -99,7 +97,7 @@ impl Chains {
         stats: &Stats,
     ) {
         while !stop.load(Ordering::Relaxed) {
-            let key = random.index(KEYS);
+            let (key, begun) = (random.index(KEYS), Instant::now());
             let changed = match self.read(client, key) {
                 // Now and then a read that nothing follows.
                 Ok(_) if random.one_in(4) => Ok(()),
@@ -107,8 +105,7 @@ impl Chains {
                 Err(why) => Err(why),
             };
             if let Err(why) = changed {
-                stats.change_failed(node, &why);
-                back_off();
+                stats.fail(load::Kind::Contended, node, begun, why);
             }
         }
     }

@@ -25,7 +25,7 @@ use self::small_drives::SmallDrives;
 use super::ground::Ground;
 use crate::fleet::{Fleet, Shape};
 use crate::load::register::{Effect, Register, total};
-use crate::load::{Stats, StopAtEnd, Target, make_bucket, under_load};
+use crate::load::{Kind, Stats, StopAtEnd, Target, make_bucket, under_load};
 use crate::server::Launch;
 use crate::verdict::Verdict;
 
@@ -143,7 +143,7 @@ impl Trial<'_> {
         let out = under_load(&target, WRITERS, READERS, seed, &stats, || {
             let out = body(self)?;
             // The load has to meet the state that `body` has left.
-            let ended = || total(&stats.writes) + total(&stats.failed_writes);
+            let ended = || total(&stats.writes) + stats.failed(Kind::Write);
             let goal = ended() + 4 * WRITERS as u64;
             await_that("the load has made more writes", || Ok(ended() >= goal))?;
             anyhow::Ok(out)
@@ -158,8 +158,8 @@ impl Trial<'_> {
         body: impl FnOnce(&mut Self) -> Result<T>,
     ) -> Result<T> {
         let (out, stats) = self.under_load(nodes, body)?;
-        stats.ensure_no_write_failed().context("the background load")?;
-        stats.ensure_no_read_failed().context("the background load")?;
+        stats.ensure_none_failed(Kind::Write).context("the background load")?;
+        stats.ensure_none_failed(Kind::Read).context("the background load")?;
         Ok(out)
     }
 
@@ -187,11 +187,7 @@ impl Trial<'_> {
     }
 
     fn ensure_sound(&self) -> Result<()> {
-        let tallies = [&self.own.register.tally, &self.live.register.tally];
-        let lost: u64 = tallies.iter().map(|tally| total(&tally.lost)).sum();
-        let wrong: u64 = tallies.iter().map(|tally| total(&tally.wrong)).sum();
-        ensure!(lost == 0 && wrong == 0, "lost = {lost}, wrong = {wrong}");
-        Ok(())
+        self.own.register.tally.ensure_correct().and(self.live.register.tally.ensure_correct())
     }
 
     /// Whether the maintenance check allows stopping this node.

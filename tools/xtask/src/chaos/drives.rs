@@ -24,9 +24,11 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::load::register::{Register, total};
-use crate::load::{READERS, Stats, TIMEOUT, Target, WRITERS, make_bucket, refusal, under_load};
+use crate::load::{
+    Kind, READERS, Stats, TIMEOUT, Target, WRITERS, make_bucket, refused_put, under_load,
+};
 use crate::random::{self, Random};
-use crate::s3::{Client, Request};
+use crate::s3::Client;
 use crate::server::{Launch, Layout, Server};
 use crate::verdict::Verdict;
 
@@ -105,18 +107,9 @@ impl Siege<'_> {
         siege.fill()?;
         siege.lose(name, verdict)?;
         siege.return_all(name, verdict)?;
-        let bad = total(&settled.tally.lost) + total(&settled.tally.wrong);
-        let bad = bad + total(&live.tally.lost) + total(&live.tally.wrong);
-        let sum = |pick: fn(&Register) -> u64| pick(&settled) + pick(&live);
-        let line = format!(
-            "acknowledged {}, unknown {}, lost = {}, wrong = {}",
-            sum(|register| total(&register.tally.acknowledged)),
-            sum(|register| total(&register.tally.unknown)),
-            sum(|register| total(&register.tally.lost)),
-            sum(|register| total(&register.tally.wrong)),
-        );
-        println!("{line}");
-        let outcome = if bad == 0 { Ok(String::new()) } else { Err(anyhow::anyhow!(line)) };
+        println!("settled keys: {}\nlive keys: {}", settled.tally, live.tally);
+        let outcome = settled.tally.ensure_correct().and(live.tally.ensure_correct());
+        let outcome = outcome.map(|()| String::new());
         verdict.check(&format!("{name}: nothing lost, nothing wrong"), outcome);
         siege.server.ensure_alive()
     }
@@ -172,13 +165,13 @@ impl Siege<'_> {
             })
         })?;
         if reads_hold {
-            strict.ensure_no_read_failed()?;
+            strict.ensure_none_failed(Kind::Read)?;
         }
         if writes_hold {
             load.ensure_no_write_failed_since(fenced.at)?;
         }
         let took = fenced.took.as_millis();
-        let early = total(&load.failed_writes);
+        let early = load.failed(Kind::Write);
         Ok(format!(
             "fenced after {took} ms, {} written, {early} failed before the fence",
             total(&load.writes)
@@ -210,12 +203,7 @@ impl Siege<'_> {
     fn ensure_refused(&self, lost: usize) -> Result<String> {
         let layout = self.layout();
         let short = layout.write_quorum() + lost - layout.drives;
-        let mut client = self.live.connect(0).client;
-        let request = Request::new("PUT", LIVE_BUCKET, "refused").body(b"x");
-        let (status, text) = refusal(&mut client, &request)?;
-        ensure!(status == 503, "a PUT with {lost} drives lost was answered {status}: {text}");
-        let text = text.to_lowercase();
-        ensure!(text.contains("set 1"), "the text does not name the set: {text}");
+        let text = refused_put(&self.live, 0).with_context(|| format!("{lost} drives lost"))?;
         ensure!(
             text.contains(&format!("{short} more drive")),
             "the text does not say that {short} are missing: {text}"

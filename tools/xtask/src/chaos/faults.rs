@@ -22,7 +22,7 @@ use super::drives::{overwrite, remove};
 use super::ground::Ground;
 use crate::fleet::{Fleet, Shape};
 use crate::load::register::{Register, total};
-use crate::load::{Stats, Target, make_bucket, under_load};
+use crate::load::{Kind, Stats, Target, make_bucket, under_load};
 use crate::random::Random;
 use crate::verdict::Verdict;
 
@@ -151,18 +151,10 @@ pub(crate) fn run(
         storm.run(faults, cycles, &mut verdict)
     })();
     verdict.check(&format!("{shape}: everything settles, and is read through every node"), ended);
-    let tally = &register.tally;
-    let (lost, wrong) = (total(&tally.lost), total(&tally.wrong));
-    let line = format!(
-        "acknowledged {}, unknown {}, verified {}, lost = {lost}, wrong = {wrong}",
-        total(&tally.acknowledged),
-        total(&tally.unknown),
-        total(&tally.verified)
+    verdict.check(
+        &format!("{shape}: nothing acknowledged lost, nothing wrong"),
+        register.tally.summarise(),
     );
-    println!("{line}");
-    let sound = lost == 0 && wrong == 0 && total(&tally.acknowledged) > 0;
-    let outcome = if sound { Ok(String::new()) } else { Err(anyhow::anyhow!(line)) };
-    verdict.check(&format!("{shape}: nothing acknowledged lost, nothing wrong"), outcome);
     verdict
 }
 
@@ -243,21 +235,15 @@ impl Storm<'_> {
         self.fleet.ensure_alive()?;
         let through = cycle as usize % self.fleet.shape.nodes;
         self.target.verify_through(through).with_context(|| format!("after {what}"))?;
-        self.ensure_sound()?;
+        self.target.register.tally.ensure_correct()?;
         Ok(format!(
             "{what}; whole after {} ms, {} written, {} read, {} failed, others paused {} ms at most",
             whole_after.as_millis(),
             total(&stats.writes),
             total(&stats.reads),
-            total(&stats.failed_writes) + total(&stats.failed_reads) + total(&stats.failed_changes),
+            stats.failed(Kind::Write) + stats.failed(Kind::Read) + stats.failed(Kind::Contended),
             gap.as_millis(),
         ))
-    }
-
-    fn ensure_sound(&self) -> Result<()> {
-        let tally = &self.target.register.tally;
-        ensure!(total(&tally.lost) + total(&tally.wrong) == 0, "something is lost or wrong");
-        Ok(())
     }
 
     fn settle(&self) -> Result<Duration> {

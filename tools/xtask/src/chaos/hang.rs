@@ -16,7 +16,7 @@ use anyhow::{Context, Result, ensure};
 use super::device::{mount_new, run as run_program};
 use crate::command::find_program;
 use crate::load::register::{Register, total};
-use crate::load::{READERS, Stats, Target, WRITERS, make_bucket, under_load};
+use crate::load::{Kind, READERS, Stats, Target, WRITERS, make_bucket, under_load};
 use crate::random::Random;
 use crate::server::{Launch, Layout};
 use crate::verdict::Verdict;
@@ -92,13 +92,12 @@ fn hang(launch: &Launch, volumes: &[Volume], seed: u64, short: bool) -> Result<S
         let other = launch.drive(other).to_string_lossy().into_owned();
         ensure!(!server.has_line(mark, &["drive fenced", &other]), "{other} was fenced as well");
     }
-    stats.ensure_no_read_failed()?;
+    stats.ensure_none_failed(Kind::Read)?;
     stats.ensure_no_write_failed_since(fenced_at)?;
     let slowest = stats.slowest();
     ensure!(slowest <= FENCE_LIMIT, "a request took {} ms", slowest.as_millis());
     target.verify_all()?;
-    let (lost, wrong) = (total(&register.tally.lost), total(&register.tally.wrong));
-    ensure!(lost == 0 && wrong == 0, "lost = {lost}, wrong = {wrong}");
+    register.tally.ensure_correct()?;
     server.stop()?;
     Ok(format!(
         "fenced alone after {} ms, and back; {} written, the slowest request took {} ms",

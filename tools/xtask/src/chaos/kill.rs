@@ -36,18 +36,10 @@ pub(crate) fn run(
         Ok(format!("{cycles} times, ready again after at most {} ms", slowest.as_millis()))
     })();
     verdict.check(&format!("{layout} kill -9 under load"), ended);
-    let tally = &register.tally;
-    let (lost, wrong) = (total(&tally.lost), total(&tally.wrong));
-    let line = format!(
-        "acknowledged {}, unknown {}, verified {}, lost = {lost}, wrong = {wrong}",
-        total(&tally.acknowledged),
-        total(&tally.unknown),
-        total(&tally.verified)
+    verdict.check(
+        &format!("{layout} nothing acknowledged lost, nothing wrong"),
+        register.tally.summarise(),
     );
-    println!("{line}");
-    let sound = lost == 0 && wrong == 0 && total(&tally.acknowledged) > 0;
-    let outcome = if sound { Ok(String::new()) } else { Err(anyhow::anyhow!(line)) };
-    verdict.check(&format!("{layout} nothing acknowledged lost, nothing wrong"), outcome);
     verdict
 }
 

@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 
 use super::ground::Ground;
 use crate::fleet::{Fleet, Shape};
-use crate::load::register::{Register, total};
+use crate::load::register::Register;
 use crate::load::{Target, make_bucket};
 use crate::random::Random;
 use crate::verdict::Verdict;
@@ -72,9 +72,7 @@ fn walk(
     ensure!(have_met, "given up");
     let exchanged = exchange(&mut fleet, &target);
     verdict.check(&format!("{shape}: exchanged drives serve"), exchanged);
-    let bad = total(&register.tally.lost) + total(&register.tally.wrong);
-    ensure!(bad == 0, "{bad} answers were lost or wrong");
-    Ok(())
+    register.tally.ensure_correct()
 }
 
 fn form(fleet: &mut Fleet, target: &Target<'_>, seed: u64) -> Result<String> {

@@ -143,8 +143,7 @@ impl Race<'_> {
 
     fn ensure_sound(&self) -> Result<String> {
         let tally = &self.target.register.tally;
-        let (lost, wrong) = (total(&tally.lost), total(&tally.wrong));
-        ensure!(lost == 0 && wrong == 0, "lost = {lost}, wrong = {wrong}");
+        tally.ensure_correct()?;
         Ok(format!("{} objects verified, lost = 0, wrong = 0", total(&tally.verified)))
     }
 }

@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 use super::ground::Ground;
 use crate::fleet::{Fleet, Shape};
 use crate::load::register::{Register, total};
-use crate::load::{Stats, Target, make_bucket, under_load};
+use crate::load::{Kind, Stats, Target, make_bucket, under_load};
 use crate::random::Random;
 use crate::server::Launch;
 use crate::verdict::Verdict;
@@ -59,9 +59,7 @@ pub(crate) fn run(program: &Path, folder: &Path, seed: u64) -> Verdict {
         two.await_ready(START_LIMIT)?;
         two.settle(SETTLE_LIMIT)?;
         target(1).verify_all()?;
-        let bad = registers.iter().map(|of| total(&of.tally.lost) + total(&of.tally.wrong));
-        let bad: u64 = bad.sum();
-        ensure!(bad == 0, "{bad} answers were lost or wrong");
+        registers.iter().try_for_each(|register| register.tally.ensure_correct())?;
         Ok(String::new())
     })();
     verdict.check("both clusters have everything", ended);
@@ -87,8 +85,8 @@ fn side_by_side(
     for node in one.nodes() {
         first.register.node_died(node);
     }
-    undisturbed.ensure_no_read_failed()?;
-    let (written, failed) = (total(&undisturbed.writes), total(&undisturbed.failed_writes));
+    undisturbed.ensure_none_failed(Kind::Read)?;
+    let (written, failed) = (total(&undisturbed.writes), undisturbed.failed(Kind::Write));
     ensure!(failed == 0 && written > 0, "{failed} writes failed, {written} did not");
     Ok(format!("{written} written, {} read", total(&undisturbed.reads)))
 }

@@ -63,8 +63,7 @@ fn cut_repeatedly(launch: &Launch, disks: &Disks, seed: u64, cycles: u32) -> Res
         target.verify_all().with_context(|| format!("after cut {cycle}"))?;
     }
     server.stop()?;
-    let (lost, wrong) = (total(&register.tally.lost), total(&register.tally.wrong));
-    ensure!(lost == 0 && wrong == 0, "lost = {lost}, wrong = {wrong}");
+    register.tally.ensure_correct()?;
     Ok(format!("{cycles} times, {} writes acknowledged", total(&register.tally.acknowledged)))
 }
 

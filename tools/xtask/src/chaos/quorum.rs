@@ -10,9 +10,8 @@ use anyhow::{Context, Result, ensure};
 use super::ground::Ground;
 use crate::fleet::{Fleet, Shape};
 use crate::load::register::{Register, total};
-use crate::load::{Target, back_off, make_bucket, refusal};
+use crate::load::{Target, back_off, make_bucket, refused_put};
 use crate::random::Random;
-use crate::s3::Request;
 use crate::verdict::Verdict;
 
 const SHAPE: Shape = Shape { nodes: 8, drives: 1, parity: 4 };
@@ -32,8 +31,7 @@ pub(crate) fn run(program: &Path, folder: &Path, seed: u64) -> Verdict {
         let launches = fleet.launches.clone();
         let target = Target { launches: &launches, bucket: BUCKET, register: &register };
         descend(fleet, &target, seed, &mut verdict)?;
-        let bad = total(&register.tally.lost) + total(&register.tally.wrong);
-        ensure!(bad == 0, "{bad} answers were wrong");
+        register.tally.ensure_correct()?;
         Ok(format!("acknowledged {}", total(&register.tally.acknowledged)))
     })();
     verdict.check(&format!("{SHAPE}: all back, nothing lost, nothing wrong"), ended);
@@ -92,11 +90,7 @@ fn write_all(target: &Target<'_>, random: &mut Random, nodes: &[usize]) -> Resul
 }
 
 fn ensure_refused(target: &Target<'_>, node: usize) -> Result<String> {
-    let mut client = target.connect(node).client;
-    let (status, text) = refusal(&mut client, &Request::new("PUT", BUCKET, "refused").body(b"x"))?;
-    ensure!(status == 503, "a PUT was answered {status}: {text}");
-    let text = text.to_lowercase();
-    ensure!(text.contains("set 1"), "the text does not name the set: {text}");
+    let text = refused_put(target, node)?;
     ensure!(text.contains("1 more drive"), "the text does not say that one is missing: {text}");
     Ok(String::new())
 }

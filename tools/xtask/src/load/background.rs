@@ -3,10 +3,8 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
-use std::time::Instant;
 
-use super::register::count;
-use super::{Stats, Target, back_off};
+use super::{Kind, Stats, Target};
 use crate::random::Random;
 
 /// Runs the writers and readers while `body` runs.
@@ -18,19 +16,37 @@ pub(crate) fn under_load<T>(
     stats: &Stats,
     body: impl FnOnce() -> T,
 ) -> T {
-    let load = &Load { target, stats, stop: AtomicBool::new(false) };
+    let stop = &AtomicBool::new(false);
     // Each thread uses one node. The seed rotates the assignment.
     let first = Random::new(seed, 2000).index(target.launches.len());
     thread::scope(|scope| {
         for index in 0..writers {
-            let random = Random::new(seed, index as u64);
-            scope.spawn(move || load.write(first + index, (index, writers), random));
+            scope.spawn(move || {
+                let mut random = Random::new(seed, index as u64);
+                let mut to = target.connect(first + index);
+                // The writer owns every `writers`-th key.
+                let own = (target.register.len() - index).div_ceil(writers);
+                while !stop.load(Ordering::Relaxed) {
+                    let key = index + writers * random.index(own);
+                    stats.run(Kind::Write, to.node, || target.write(&mut to, key, &mut random));
+                }
+            });
         }
         for index in 0..readers {
-            let random = Random::new(seed, 1000 + index as u64);
-            scope.spawn(move || load.read(first + index, random));
+            scope.spawn(move || {
+                let mut random = Random::new(seed, 1000 + index as u64);
+                let (mut to, keys) = (target.connect(first + index), target.keys());
+                while !stop.load(Ordering::Relaxed) {
+                    let (key, client) = (random.index(target.register.len()), &mut to.client);
+                    stats.run(Kind::Read, to.node, || match random.below(64) {
+                        0 => keys.list(client).map_err(|error| format!("LIST: {error:#}")),
+                        1..=8 => keys.read(client, "HEAD", key),
+                        _ => keys.read(client, "GET", key),
+                    });
+                }
+            });
         }
-        let _stop = StopAtEnd(&load.stop);
+        let _stop = StopAtEnd(stop);
         body()
     })
 }
@@ -41,52 +57,5 @@ pub(crate) struct StopAtEnd<'a>(pub(crate) &'a AtomicBool);
 impl Drop for StopAtEnd<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
-    }
-}
-
-struct Load<'a> {
-    target: &'a Target<'a>,
-    stats: &'a Stats,
-    stop: AtomicBool,
-}
-
-impl Load<'_> {
-    /// Writer `index` of `writers` owns every `writers`-th key.
-    fn write(&self, node: usize, (index, writers): (usize, usize), mut random: Random) {
-        let mut connection = self.target.connect(node);
-        let own = (self.target.register.len() - index).div_ceil(writers);
-        while !self.stop.load(Ordering::Relaxed) {
-            let (key, begun) = (index + writers * random.index(own), Instant::now());
-            let written = self.target.write(&mut connection, key, &mut random);
-            self.stats.ended(begun);
-            if let Err(why) = written {
-                self.stats.write_failed(connection.node, begun, why);
-                back_off();
-            } else {
-                count(&self.stats.writes);
-                self.stats.succeeded(connection.node);
-            }
-        }
-    }
-
-    fn read(&self, node: usize, mut random: Random) {
-        let (mut connection, keys) = (self.target.connect(node), self.target.keys());
-        let client = &mut connection.client;
-        while !self.stop.load(Ordering::Relaxed) {
-            let (key, begun) = (random.index(keys.register.len()), Instant::now());
-            let read = match random.below(64) {
-                0 => keys.list(client).map_err(|error| format!("LIST: {error:#}")),
-                1..=8 => keys.read(client, "HEAD", key),
-                _ => keys.read(client, "GET", key),
-            };
-            self.stats.ended(begun);
-            if let Err(why) = read {
-                self.stats.read_failed(connection.node, why);
-                back_off();
-            } else {
-                count(&self.stats.reads);
-                self.stats.succeeded(connection.node);
-            }
-        }
     }
 }

@@ -7,8 +7,11 @@
 //! - A write of unknown outcome may or may not be visible, but once it was seen it stays.
 //! - Bytes that no such write wrote are **wrong**.
 
+use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, OnceLock};
+use std::sync::{Mutex, OnceLock};
+
+use anyhow::{Result, ensure};
 
 use super::content::Version;
 use super::lock;
@@ -56,13 +59,13 @@ struct Write {
 }
 
 impl Write {
-    /// Whether it may take effect after a later write.
-    fn is_unordered(&self) -> bool {
-        matches!(self.state, State::Unanswered | State::Orphaned)
+    /// Whether a read that began at `floor` may show it.
+    fn is_visible(&self, floor: u64) -> bool {
+        self.number >= floor || matches!(self.state, State::Unanswered | State::Orphaned)
     }
 }
 
-/// Writes below `floor` are certainly overwritten, except for unordered ones.
+/// Writes below `floor` are certainly overwritten, unless they are unanswered or orphaned.
 #[derive(Debug)]
 struct History {
     floor: u64,
@@ -81,14 +84,13 @@ impl History {
 
     fn prune(&mut self) {
         if self.readers == 0 {
-            let floor = self.floor;
-            self.writes.retain(|write| write.number >= floor || write.is_unordered());
+            self.writes.retain(|write| write.is_visible(self.floor));
         }
     }
 
     fn candidates(&self, floor: u64) -> Vec<(u64, Effect)> {
-        let visible = |write: &&Write| write.number >= floor || write.is_unordered();
-        self.writes.iter().filter(visible).map(|write| (write.number, write.effect)).collect()
+        let visible = self.writes.iter().filter(|write| write.is_visible(floor));
+        visible.map(|write| (write.number, write.effect)).collect()
     }
 }
 
@@ -100,7 +102,7 @@ pub(crate) struct Tally {
     pub(crate) verified: AtomicU64,
     pub(crate) lost: AtomicU64,
     pub(crate) wrong: AtomicU64,
-    pub(super) first_violation: OnceLock<String>,
+    first_violation: OnceLock<String>,
 }
 
 impl Tally {
@@ -111,6 +113,27 @@ impl Tally {
             println!("  ! {violation}");
         }
         self.first_violation.get_or_init(|| violation);
+    }
+
+    pub(crate) fn ensure_correct(&self) -> Result<()> {
+        let first = self.first_violation.get().map_or("", String::as_str);
+        ensure!(total(&self.lost) + total(&self.wrong) == 0, "{self}; the first: {first}");
+        Ok(())
+    }
+
+    /// Prints the totals. Fails if there was a violation, or no acknowledged write.
+    pub(crate) fn summarise(&self) -> Result<String> {
+        println!("{self}");
+        ensure!(total(&self.acknowledged) > 0, "no write was acknowledged");
+        self.ensure_correct().map(|()| String::new())
+    }
+}
+
+impl fmt::Display for Tally {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { acknowledged, unknown, verified, lost, wrong, .. } = self;
+        write!(out, "acknowledged {acknowledged:?}, unknown {unknown:?}, verified {verified:?}, ")?;
+        write!(out, "lost = {lost:?}, wrong = {wrong:?}")
     }
 }
 
@@ -125,6 +148,8 @@ pub(crate) fn total(counter: &AtomicU64) -> u64 {
 #[derive(Debug)]
 pub(crate) struct Register {
     seed: u64,
+    /// The start of every name, for registers that share a bucket.
+    pub(super) prefix: String,
     keys: Vec<Mutex<History>>,
     pub(crate) tally: Tally,
 }
@@ -149,37 +174,32 @@ pub(crate) enum Seen<'a> {
 impl Register {
     pub(crate) fn new(seed: u64, keys: usize) -> Self {
         let keys = (0..keys).map(|_| Mutex::new(History::new())).collect();
-        Self { seed, keys, tally: Tally::default() }
+        Self { seed, prefix: String::new(), keys, tally: Tally::default() }
     }
 
     pub(crate) fn len(&self) -> usize {
         self.keys.len()
     }
 
-    /// Adds an absent key.
-    pub(super) fn add_key(&mut self) -> usize {
-        self.keys.push(Mutex::new(History::new()));
-        self.keys.len() - 1
+    /// Adds absent keys until `key` exists.
+    pub(super) fn extend_to(&mut self, key: usize) {
+        self.keys.resize_with(self.len().max(key + 1), || Mutex::new(History::new()));
     }
 
     /// The names are spread over seven folders.
-    pub(crate) fn name(key: usize) -> String {
-        format!("folder-{:02}/key-{key:05}", key % 7)
+    pub(crate) fn name(&self, key: usize) -> String {
+        format!("{}folder-{:02}/key-{key:05}", self.prefix, key % 7)
     }
 
     /// The key of a name, if it is one of this register's.
     pub(crate) fn key_of(&self, name: &str) -> Option<usize> {
         let key = name.rsplit_once('-')?.1.parse().ok()?;
-        (key < self.len() && Self::name(key) == name).then_some(key)
-    }
-
-    fn history(&self, key: usize) -> MutexGuard<'_, History> {
-        lock(&self.keys[key])
+        (key < self.len() && self.name(key) == name).then_some(key)
     }
 
     /// Records a write that is about to be sent to `node`, and returns the version that it writes.
     pub(crate) fn begin_write(&self, key: usize, effect: Effect, node: usize) -> Version {
-        let mut history = self.history(key);
+        let mut history = lock(&self.keys[key]);
         let number = history.next;
         history.next += 1;
         history.writes.push(Write { number, effect, state: State::InFlight, node });
@@ -191,74 +211,58 @@ impl Register {
     }
 
     pub(crate) fn end_write(&self, version: Version, outcome: Outcome) {
-        let mut history = self.history(version.key);
+        let mut history = lock(&self.keys[version.key]);
+        let write = history.writes.iter_mut().find(|write| write.number == version.number);
+        write.expect("a write in flight is never pruned").state =
+            if outcome == Outcome::Unanswered { State::Unanswered } else { State::Ordered };
         match outcome {
             Outcome::Refused => history.writes.retain(|write| write.number != version.number),
             Outcome::Acknowledged => {
                 count(&self.tally.acknowledged);
                 history.floor = history.floor.max(version.number);
                 history.acknowledged = version.number;
-                set_state(&mut history, version.number, State::Ordered);
             }
-            Outcome::Failed | Outcome::Unanswered => {
-                count(&self.tally.unknown);
-                let next =
-                    if outcome == Outcome::Failed { State::Ordered } else { State::Unanswered };
-                set_state(&mut history, version.number, next);
-            }
+            Outcome::Failed | Outcome::Unanswered => count(&self.tally.unknown),
         }
         history.prune();
     }
 
     /// The only server has died, so no earlier request can take effect late.
     pub(crate) fn server_died(&self) {
-        for key in 0..self.len() {
-            let mut history = self.history(key);
-            for write in &mut history.writes {
-                write.state = State::Ordered;
-            }
-            history.prune();
-        }
+        self.update_states(|_, _| State::Ordered);
     }
 
     /// One of several nodes has died. Its unanswered writes become ordered, except those that a later
     /// write has overtaken, which may take effect until [`Self::all_settled`].
     pub(crate) fn node_died(&self, node: usize) {
-        for key in 0..self.len() {
-            let mut history = self.history(key);
-            let floor = history.floor;
-            for write in &mut history.writes {
-                if write.node == node && write.state == State::Unanswered {
-                    write.state =
-                        if write.number >= floor { State::Ordered } else { State::Orphaned };
-                }
-            }
-            history.prune();
-        }
+        self.update_states(|write, floor| match write.state {
+            State::Unanswered if write.node == node && write.number >= floor => State::Ordered,
+            State::Unanswered if write.node == node => State::Orphaned,
+            state => state,
+        });
     }
 
     /// Every drive has reported that it has no unsettled records.
     pub(crate) fn all_settled(&self) {
-        for key in 0..self.len() {
-            let mut history = self.history(key);
-            for write in &mut history.writes {
-                if write.state == State::Orphaned {
-                    write.state = State::Ordered;
-                }
-            }
+        self.update_states(|write, _| match write.state {
+            State::Orphaned => State::Ordered,
+            state => state,
+        });
+    }
+
+    /// `next` gets each write and the floor of its key.
+    fn update_states(&self, next: impl Fn(&Write, u64) -> State) {
+        for mut history in self.keys.iter().map(lock) {
+            let floor = history.floor;
+            history.writes.iter_mut().for_each(|write| write.state = next(write, floor));
             history.prune();
         }
     }
 
     pub(crate) fn begin_read(&self, key: usize) -> PendingRead {
-        let mut history = self.history(key);
+        let mut history = lock(&self.keys[key]);
         history.readers += 1;
         PendingRead { key, floor: history.floor }
-    }
-
-    /// Ends a read that failed.
-    pub(crate) fn abandon_read(&self, read: PendingRead) {
-        self.finish_read(&read);
     }
 
     /// Checks a read's result, and counts and reports lost or wrong data.
@@ -276,20 +280,17 @@ impl Register {
             _ => false,
         };
         // If several writes match, the read proves only that the oldest took effect.
-        match candidates.iter().find(|(number, effect)| shows(*number, *effect)) {
-            Some((number, _)) => {
-                let mut history = self.history(key);
-                history.floor = history.floor.max(*number);
-                history.prune();
-                Ok(())
-            }
-            None => Err(self.classify(&read, seen, &candidates)),
-        }
+        let found = candidates.iter().find(|(number, effect)| shows(*number, *effect));
+        let (number, _) = found.ok_or_else(|| self.classify(&read, seen, &candidates))?;
+        let mut history = lock(&self.keys[key]);
+        history.floor = history.floor.max(*number);
+        history.prune();
+        Ok(())
     }
 
-    /// Ends a read, and returns the writes that it may show.
-    fn finish_read(&self, read: &PendingRead) -> Vec<(u64, Effect)> {
-        let mut history = self.history(read.key);
+    /// Ends a read, even a failed one, and returns the writes that it may show.
+    pub(super) fn finish_read(&self, read: &PendingRead) -> Vec<(u64, Effect)> {
+        let mut history = lock(&self.keys[read.key]);
         let candidates = history.candidates(read.floor);
         history.readers -= 1;
         history.prune();
@@ -298,7 +299,7 @@ impl Register {
 
     fn classify(&self, read: &PendingRead, seen: Seen<'_>, candidates: &[(u64, Effect)]) -> String {
         let key = read.key;
-        let name = Self::name(key);
+        let name = self.name(key);
         let (kind, shown) = match seen {
             Seen::Absent => (&self.tally.lost, "not found".to_owned()),
             Seen::Unlisted => (&self.tally.lost, "not listed".to_owned()),
@@ -313,15 +314,10 @@ impl Register {
             },
         };
         count(kind);
-        let acknowledged = self.history(key).acknowledged;
+        let acknowledged = lock(&self.keys[key]).acknowledged;
         let why = if read.floor > acknowledged { "was seen" } else { "was acknowledged" };
         format!("{name}: {shown}, though {} {why}; allowed are {candidates:?}", read.floor)
     }
-}
-
-fn set_state(history: &mut History, number: u64, state: State) {
-    let write = history.writes.iter_mut().find(|write| write.number == number);
-    write.expect("an open write stays in the register").state = state;
 }
 
 #[cfg(test)]

@@ -12,26 +12,21 @@ pub(crate) const PART_BYTES: usize = 5 << 20;
 
 /// How an object is uploaded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Upload {
+pub(crate) enum Upload {
     Put,
     /// With `If-None-Match: *`. A 412 is not a failure.
     PutIfAbsent,
     Multipart,
 }
 
-/// A register's keys, and where they are stored.
+/// A register's keys, and the bucket that holds them.
 #[derive(Clone, Copy)]
 pub(super) struct Keys<'a> {
     pub(super) bucket: &'a str,
-    pub(super) prefix: &'a str,
     pub(super) register: &'a Register,
 }
 
 impl Keys<'_> {
-    fn name(&self, key: usize) -> String {
-        format!("{}{}", self.prefix, Register::name(key))
-    }
-
     /// Uploads or deletes an object. `node` identifies the receiver for [`Register::node_died`].
     pub(super) fn write(
         &self,
@@ -41,7 +36,7 @@ impl Keys<'_> {
         effect: Effect,
         upload: Upload,
     ) -> Result<(), String> {
-        let name = self.name(key);
+        let name = self.register.name(key);
         let version = self.register.begin_write(key, effect, node);
         let answer = match effect {
             Effect::Absent => transport.call(&Request::new("DELETE", self.bucket, &name)),
@@ -75,7 +70,7 @@ impl Keys<'_> {
         method: &'static str,
         key: usize,
     ) -> Result<(), String> {
-        let name = self.name(key);
+        let name = self.register.name(key);
         let read = self.register.begin_read(key);
         let answer = transport.call(&Request::new(method, self.bucket, &name));
         let seen = match (method, &answer) {
@@ -83,7 +78,7 @@ impl Keys<'_> {
             ("HEAD", Ok(Answer { status: 200, length: Some(length), .. })) => Seen::Length(*length),
             (_, Ok(Answer { status: 404, .. })) => Seen::Absent,
             _ => {
-                self.register.abandon_read(read);
+                self.register.finish_read(&read);
                 return Err(format!("{method} {name}: {}", describe(&answer)));
             }
         };
@@ -95,12 +90,12 @@ impl Keys<'_> {
     pub(super) fn list(&self, transport: &mut impl Transport) -> Result<()> {
         let reads =
             Vec::from_iter((0..self.register.len()).map(|key| self.register.begin_read(key)));
-        let listed = transport.list_prefix(self.bucket, self.prefix);
+        let listed = transport.list_prefix(self.bucket, &self.register.prefix);
         let lengths = listed.map(|listed| self.lengths_in(&listed));
         for (key, read) in reads.into_iter().enumerate() {
             match &lengths {
                 Ok(lengths) => self.check(read, lengths[key].map_or(Seen::Unlisted, Seen::Length)),
-                Err(_) => self.register.abandon_read(read),
+                Err(_) => drop(self.register.finish_read(&read)),
             }
         }
         lengths.map(drop)
@@ -117,7 +112,7 @@ impl Keys<'_> {
         }
         let mut lengths = vec![None; self.register.len()];
         for entry in listed {
-            match entry.key.strip_prefix(self.prefix).and_then(|name| self.register.key_of(name)) {
+            match self.register.key_of(&entry.key) {
                 Some(key) => lengths[key] = Some(entry.size),
                 None => report(format!("listed, and never written: {:?}", entry.key)),
             }

@@ -2,10 +2,9 @@
 //! single writes, and the verification of all keys.
 
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Error, Result, ensure};
 
 use super::content::choose_length;
 use super::register::{Effect, Register};
@@ -32,7 +31,7 @@ pub(crate) struct Connection {
 
 impl Target<'_> {
     pub(super) fn keys(&self) -> Keys<'_> {
-        Keys { bucket: self.bucket, prefix: "", register: self.register }
+        Keys { bucket: self.bucket, register: self.register }
     }
 
     /// Numbers beyond the node count wrap around.
@@ -49,12 +48,10 @@ impl Target<'_> {
         random: &mut Random,
     ) -> Result<(), String> {
         let is_multipart = random.one_in(100);
-        let effect = if random.one_in(8) {
-            Effect::Absent
-        } else if is_multipart {
-            Effect::Bytes(PART_BYTES as u64 + random.below(100_000))
-        } else {
-            Effect::Bytes(choose_length(random))
+        let effect = match (random.one_in(8), is_multipart) {
+            (true, _) => Effect::Absent,
+            (false, true) => Effect::Bytes(PART_BYTES as u64 + random.below(100_000)),
+            (false, false) => Effect::Bytes(choose_length(random)),
         };
         let put = if random.one_in(10) { Upload::PutIfAbsent } else { Upload::Put };
         let upload = if is_multipart { Upload::Multipart } else { put };
@@ -64,8 +61,8 @@ impl Target<'_> {
     /// One plain PUT or DELETE, which must be acknowledged.
     pub(crate) fn change(&self, to: &mut Connection, key: usize, effect: Effect) -> Result<()> {
         let sent = self.keys().write(&mut to.client, to.node, key, effect, Upload::Put);
-        sent.map_err(anyhow::Error::msg)
-            .with_context(|| format!("changing {} to {effect:?}", Register::name(key)))
+        sent.map_err(Error::msg)
+            .with_context(|| format!("changing {} to {effect:?}", self.register.name(key)))
     }
 
     /// Reads every key and the listing through each node. No request may fail.
@@ -78,22 +75,19 @@ impl Target<'_> {
 
     /// As [`Self::verify_all`], through one node.
     pub(crate) fn verify_through(&self, node: usize) -> Result<()> {
-        let (next, failed) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
+        let failed = &Mutex::new(Vec::new());
         thread::scope(|scope| {
-            for _ in 0..READERS {
-                scope.spawn(|| {
+            for first in 0..READERS {
+                scope.spawn(move || {
                     let mut client = self.connect(node).client;
-                    while let key = next.fetch_add(1, Ordering::Relaxed)
-                        && key < self.register.len()
-                    {
-                        if let Err(why) = self.keys().read(&mut client, "GET", key) {
-                            lock(&failed).push(why);
-                        }
+                    for key in (first..self.register.len()).step_by(READERS) {
+                        let read = self.keys().read(&mut client, "GET", key);
+                        lock(failed).extend(read.err());
                     }
                 });
             }
         });
-        let failed = lock(&failed);
+        let failed = lock(failed);
         ensure!(failed.is_empty(), "{} reads failed, the first: {}", failed.len(), failed[0]);
         self.keys().list(&mut self.connect(node).client)
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 
-use crate::load::StrictClient;
+use crate::load::{StrictClient, Upload};
 use crate::random::Random;
 use crate::s3::Client;
 use crate::server::Launch;
@@ -44,12 +44,9 @@ impl Overwriter {
         } else {
             self.random.index(self.sizes.len())
         };
-        if key == self.client.key_count() {
-            self.client.add_key();
-        }
         let exponent = self.random.below(1 << 20) as f64 / f64::from(1 << 20);
         self.sizes[key] = (SIZES.start * (SIZES.end / SIZES.start).powf(exponent)) as u64;
-        self.client.put(key, self.sizes[key]).map(|()| self.sizes[key])
+        self.client.put(key, self.sizes[key], Upload::Put).map(|()| self.sizes[key])
     }
 
     pub(super) fn delete_newest(&mut self) -> Result<()> {

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{PoisonError, RwLock, RwLockWriteGuard};
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail};
 
 use super::load::PLAIN;
 use crate::load::describe;
@@ -30,6 +30,7 @@ pub(super) struct Balancer {
     pause: RwLock<()>,
     /// Whether a large write that the released server refuses is sent again.
     may_send_again: bool,
+    pub(super) requests: AtomicU64,
     /// Writes that the released server refused.
     pub(super) sent_again: AtomicU64,
 }
@@ -41,6 +42,7 @@ impl Balancer {
             are_released: launches.iter().map(|_| true.into()).collect(),
             pause: RwLock::default(),
             may_send_again,
+            requests: 0.into(),
             sent_again: 0.into(),
         }
     }
@@ -60,7 +62,7 @@ impl Balancer {
     }
 
     pub(super) fn connect(&self, random: Random) -> Session<'_> {
-        Session { balancer: self, random, requests: 0, last_request: String::new() }
+        Session { balancer: self, random, last_request: String::new() }
     }
 }
 
@@ -68,7 +70,6 @@ impl Balancer {
 pub(super) struct Session<'a> {
     balancer: &'a Balancer,
     random: Random,
-    pub(super) requests: u64,
     /// Names the request, its node, and whether that ran the old or the new program.
     pub(super) last_request: String,
 }
@@ -76,17 +77,17 @@ pub(super) struct Session<'a> {
 impl Session<'_> {
     /// Fails unless the response has `status`.
     pub(super) fn expect(&mut self, request: Request<'_>, status: u16) -> Result<Answer> {
-        let answer = self.call(&request);
-        let is_expected = answer.as_ref().is_ok_and(|answer| answer.status == status);
-        ensure!(is_expected, "expected {status}, but got: {}", describe(&answer));
-        Ok(answer.map_err(io::Error::from)?)
+        match self.call(&request) {
+            Ok(answer) if answer.status == status => Ok(answer),
+            answer => bail!("expected {status}, but got: {}", describe(&answer)),
+        }
     }
 }
 
 impl Transport for Session<'_> {
     fn call(&mut self, request: &Request<'_>) -> Result<Answer, Unanswered> {
         let (balancer, (path, query)) = (self.balancer, request.target());
-        self.requests += 1;
+        balancer.requests.fetch_add(1, SeqCst);
         self.last_request = format!("{} {path}?{query}", request.method);
         let count = balancer.nodes.len();
         let nodes = balancer.nodes.iter().enumerate().cycle().skip(self.random.index(count));

@@ -5,7 +5,7 @@
 use anyhow::{Context, Result, ensure};
 
 use super::balancer::{Balancer, Session};
-use crate::load::{PART_BYTES, StrictClient};
+use crate::load::{PART_BYTES, StrictClient, Upload};
 use crate::random::{self, Random};
 use crate::s3::{Answer, Request, text_of};
 
@@ -16,11 +16,9 @@ pub(super) const ROUND: u64 = 14;
 
 pub(super) fn create_buckets(balancer: &Balancer) -> Result<()> {
     let enabled = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
-    let (mut session, put) =
-        (balancer.connect(Random::new(0, 0)), Request::new("PUT", VERSIONED, ""));
-    for request in
-        [Request::new("PUT", PLAIN, ""), put, put.query(&[("versioning", "")]).body(enabled)]
-    {
+    let mut session = balancer.connect(Random::new(0, 0));
+    let [plain, versioned] = [PLAIN, VERSIONED].map(|bucket| Request::new("PUT", bucket, ""));
+    for request in [plain, versioned, versioned.query(&[("versioning", "")]).body(enabled)] {
         session.expect(request, 200).with_context(|| session.last_request.clone())?;
     }
     Ok(())
@@ -48,10 +46,6 @@ impl<'a> Writer<'a> {
         }
     }
 
-    pub(super) fn requests(&self) -> u64 {
-        self.objects.transport.requests
-    }
-
     pub(super) fn step(&mut self, number: u64) -> Result<()> {
         self.try_step(number).with_context(|| self.objects.transport.last_request.clone())
     }
@@ -64,16 +58,17 @@ impl<'a> Writer<'a> {
 
     fn try_step(&mut self, number: u64) -> Result<()> {
         let key = match number % ROUND {
-            0..=2 | 6 => self.objects.add_key(),
+            0..=2 | 6 => self.objects.key_count(),
             _ => self.random.index(self.objects.key_count()),
         };
+        let two_parts = PART_BYTES as u64 + self.random.below(100_000);
         match number % ROUND {
-            0 => self.objects.put(key, self.random.below(8 << 10))?,
-            1 => self.objects.put(key, self.random.below(128 << 10))?,
-            2 => self.objects.put(key, self.random.below(2 << 20))?,
-            3 => self.objects.put(key, self.random.below(16 << 10))?,
+            0 => self.objects.put(key, self.random.below(8 << 10), Upload::Put)?,
+            1 => self.objects.put(key, self.random.below(128 << 10), Upload::Put)?,
+            2 => self.objects.put(key, self.random.below(2 << 20), Upload::Put)?,
+            3 => self.objects.put(key, self.random.below(16 << 10), Upload::Put)?,
             4 | 5 => return self.put_version(),
-            6 => self.objects.put_multipart(key, PART_BYTES as u64 + self.random.below(100_000))?,
+            6 => self.objects.put(key, two_parts, Upload::Multipart)?,
             7 | 8 => self.objects.delete(key)?,
             9 => return self.put_delete_marker(),
             10 => return self.delete_version(),
@@ -84,31 +79,21 @@ impl<'a> Writer<'a> {
         self.objects.verify(key)
     }
 
-    /// Sends a request on the versioned key.
-    fn call(
-        &mut self,
-        method: &'static str,
-        query: &[(&str, &str)],
-        body: &[u8],
-        status: u16,
-    ) -> Result<Answer> {
-        let request = Request::new(method, VERSIONED, &self.name).query(query).body(body);
-        self.objects.transport.expect(request, status)
-    }
-
     fn put_version(&mut self) -> Result<()> {
         let bytes = random::bytes(self.random.next(), self.random.index(20_000));
-        let id = version_of(&self.call("PUT", &[], &bytes, 200)?)?;
+        let put = Request::new("PUT", VERSIONED, &self.name);
+        let id = version_of(&self.objects.transport.expect(put.body(&bytes), 200)?)?;
         let tags = b"<Tagging><TagSet><Tag><Key>a</Key><Value>b</Value></Tag></TagSet></Tagging>";
-        self.call("PUT", &[("tagging", ""), ("versionId", &id)], tags, 200)?;
+        let query = [("tagging", ""), ("versionId", &id)];
+        self.objects.transport.expect(put.query(&query).body(tags), 200)?;
         self.get(&[("versionId", &id)], Some(&bytes))?;
         self.versions.push((id, Some(bytes)));
         Ok(())
     }
 
     fn put_delete_marker(&mut self) -> Result<()> {
-        let id = version_of(&self.call("DELETE", &[], &[], 204)?)?;
-        self.versions.push((id, None));
+        let delete = Request::new("DELETE", VERSIONED, &self.name);
+        self.versions.push((version_of(&self.objects.transport.expect(delete, 204)?)?, None));
         self.get(&[], None)
     }
 
@@ -116,7 +101,8 @@ impl<'a> Writer<'a> {
         let count = self.versions.len();
         let index = if self.random.one_in(2) { count - 1 } else { self.random.index(count) };
         let (id, _) = self.versions.remove(index);
-        self.call("DELETE", &[("versionId", &id)], &[], 204)?;
+        let delete = Request::new("DELETE", VERSIONED, &self.name);
+        self.objects.transport.expect(delete.query(&[("versionId", &id)]), 204)?;
         self.deleted_versions.push(id);
         let current = self.versions.last().and_then(|(_, bytes)| bytes.clone());
         self.get(&[], current.as_deref())
@@ -124,7 +110,8 @@ impl<'a> Writer<'a> {
 
     /// Reads the versioned key, and expects these bytes or a 404.
     fn get(&mut self, query: &[(&str, &str)], bytes: Option<&[u8]>) -> Result<()> {
-        let answer = self.call("GET", query, &[], if bytes.is_some() { 200 } else { 404 })?;
+        let get = Request::new("GET", VERSIONED, &self.name).query(query);
+        let answer = self.objects.transport.expect(get, bytes.map_or(404, |_| 200))?;
         ensure!(bytes.is_none_or(|bytes| bytes == answer.body), "the bytes are wrong");
         Ok(())
     }
@@ -141,11 +128,9 @@ impl<'a> Writer<'a> {
     /// Checks the first page.
     fn list_versions(&mut self) -> Result<()> {
         let query = [("prefix", self.name.as_str()), ("versions", "")];
-        let page =
-            self.objects.transport.expect(Request::new("GET", VERSIONED, "").query(&query), 200)?;
-        let listed = text_of(&page.body, "VersionId");
-        let expected =
-            Vec::from_iter(self.versions.iter().rev().take(1000).map(|(id, _)| id.as_str()));
+        let list = Request::new("GET", VERSIONED, "").query(&query);
+        let listed = text_of(&self.objects.transport.expect(list, 200)?.body, "VersionId");
+        let expected = Vec::from_iter(self.versions.iter().rev().take(1000).map(|(id, _)| &**id));
         ensure!(listed == expected, "it lists {listed:?} instead of {expected:?}");
         Ok(())
     }

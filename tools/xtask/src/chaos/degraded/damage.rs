@@ -8,8 +8,8 @@ use anyhow::{Context, Result, ensure};
 use super::corrupt::{Damage, is_intact};
 use super::{LIMIT, READERS, Scenario, Trial, await_that};
 use crate::fleet::Shape;
-use crate::load::register::{Effect, Register};
-use crate::load::{Stats, under_load};
+use crate::load::register::Effect;
+use crate::load::{Kind, Stats, under_load};
 
 const SHAPE: Shape = Shape { nodes: 1, drives: 4, parity: 2 };
 
@@ -89,7 +89,7 @@ fn corrupt_shards(trial: &mut Trial<'_>) -> Result<String> {
     let mut damage = Vec::new();
     for number in 1..=CORRUPT_OBJECTS {
         let key = number * (count / 40) * 4;
-        let object = format!("{}/{}", own.bucket, Register::name(key));
+        let object = format!("{}/{}", own.bucket, own.register.name(key));
         for drive in [0, 1].map(|drive| trial.fleet.drive(0, drive)) {
             damage.push(Damage::in_shard(&trial.fleet.launches[0].program, &drive, &object)?);
         }
@@ -105,7 +105,7 @@ fn corrupt_shards(trial: &mut Trial<'_>) -> Result<String> {
         })
     })?;
     let took = start.elapsed().as_millis();
-    stats.ensure_no_read_failed()?;
+    stats.ensure_none_failed(Kind::Read)?;
     trial.verify_through(0)?;
     Ok(format!("{count} objects filled the drives; space for {} more after {took} ms", count / 2))
 }

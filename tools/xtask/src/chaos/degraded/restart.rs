@@ -11,7 +11,7 @@ use anyhow::{Context, Result, ensure};
 
 use super::{LIMIT, Scenario, Trial, await_that, while_repeating};
 use crate::fleet::Shape;
-use crate::load::register::{Effect, Outcome, Register};
+use crate::load::register::{Effect, Outcome};
 use crate::load::{describe, outcome_of};
 use crate::s3::Request;
 
@@ -65,7 +65,7 @@ fn put_across_stop(
 ) -> Result<()> {
     let (own, length) = (trial.own, 40 * MIB as u64);
     let version = own.register.begin_write(stopped, Effect::Bytes(length), asked);
-    let (name, body) = (Register::name(stopped), own.register.bytes(version, length));
+    let (name, body) = (own.register.name(stopped), own.register.bytes(version, length));
     let (before, rest) = body.split_at(8 * MIB);
     let (during, after) = rest.split_at(24 * MIB);
     let mut client = own.connect(asked).client;

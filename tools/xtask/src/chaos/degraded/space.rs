@@ -11,7 +11,7 @@ use super::small_drives::{DRIVE_BYTES, bring_back, take_offline};
 use super::{LIMIT, POLL, READERS, Scenario, Trial};
 use crate::fleet::{Fleet, Shape};
 use crate::load::register::Effect;
-use crate::load::{Stats, under_load};
+use crate::load::{Kind, Stats, under_load};
 use crate::random::Random;
 
 pub(crate) const SCENARIOS: &[Scenario] = &[Scenario {
@@ -50,14 +50,14 @@ fn outage(trial: &mut Trial<'_>) -> Result<String> {
         trial.change(OLD / 3..2 * OLD / 3, OLD_OBJECT)?;
         churn(trial, goal)
     })?;
-    stats.ensure_no_read_failed()?;
+    stats.ensure_none_failed(Kind::Read)?;
     under_load(&own, 0, READERS, seed, &stats, || {
         if !trial.settings.control {
             bring_back(&drive)?;
         }
         trial.fleet.settle(LIMIT).context("after the drive's return")
     })?;
-    stats.ensure_no_read_failed().context("during the drive's return")?;
+    stats.ensure_none_failed(Kind::Read).context("during the drive's return")?;
     // Every read needs the returned drive now.
     trial.fleet.stop([0])?;
     trial.verify_through(DEGRADED).context("with the other node stopped")?;
