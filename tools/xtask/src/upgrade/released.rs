@@ -1,7 +1,7 @@
 //! Released servers, built from the history of this repository.
 //!
 //! A release is built with its own manifests and lock file, in today's target folder, so that cargo reuses the
-//! dependencies that have not changed. Of the release's own crates only the engine is optimised. Without that, hashing
+//! dependencies that have not changed. Of the release's own crates only the engine and its kernels are optimised. Without that, hashing
 //! and erasure coding saturate a small machine during large transfers.
 
 use std::fs::{self, Permissions};
@@ -22,7 +22,7 @@ pub(super) const NEEDS_REMEDIES: &str = "f242bdae";
 /// The release that has drive format 1.
 pub(super) const FIRST: &str = "6e64282";
 const RUSTC_WRAPPER: &str = r#"#!/bin/sh
-[ "$CARGO_PKG_NAME" = basalt-engine ] && exec "$@"
+case "$CARGO_PKG_NAME" in basalt-engine | basalt-kernels) exec "$@" ;; esac
 exec "$@" -C opt-level=0 -C debug-assertions=off
 "#;
 const LIMIT: Duration = Duration::from_secs(60 * 60);
