@@ -15,7 +15,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 use std::{io, thread};
 
-use super::shrinking;
+use super::shrinking::{self, AllocatorOption};
 use kernel::Switch;
 use policy::{PageSize, Policy, SAMPLE_INTERVAL, Sample};
 
@@ -46,6 +46,7 @@ impl HugePages {
     pub fn new(on_demand: bool) -> io::Result<Self> {
         let switch = on_demand.then(Switch::turn_off).flatten();
         let (commands, received) = mpsc::channel();
+        let during_start = on_demand.then(AllocatorOption::purge_at_once);
         // Otherwise small allocations would reuse, and so keep, the memory of the key derivation.
         shrinking::release_free_pages();
         for range in switch.iter().flat_map(|switch| switch.set(PageSize::Small)) {
@@ -53,6 +54,7 @@ impl HugePages {
         }
         let body = move || {
             if let Ok(Command::Begin) = received.recv() {
+                drop(during_start);
                 follow_load(switch.as_ref(), &received);
             }
         };
@@ -82,6 +84,7 @@ impl LoadWatch {
 }
 
 fn follow_load(switch: Option<&Switch>, commands: &Receiver<Command>) {
+    let mut with_small_pages = switch.map(|_| AllocatorOption::purge_small_ranges());
     shrinking::release_free_pages();
     let mut policy = Policy::default();
     loop {
@@ -96,6 +99,8 @@ fn follow_load(switch: Option<&Switch>, commands: &Receiver<Command>) {
         shrinking::set_process_idle(sample.is_idle());
         let Some((size, switch)) = policy.observe(sample).zip(switch) else { continue };
         tracing::debug!(?size, "changing the page size");
+        drop(with_small_pages);
+        with_small_pages = (size == PageSize::Small).then(AllocatorOption::purge_small_ranges);
         for range in switch.set(size) {
             if !matches!(commands.recv_timeout(CONVERSION_PAUSE), Err(RecvTimeoutError::Timeout)) {
                 return;

@@ -1,11 +1,12 @@
 //! Returns a core's unused arena, allocator and stack memory to the kernel. mimalloc does that by
 //! itself only in the course of allocating, so a node that falls idle would keep what it freed last.
 
+use std::ffi::c_long;
 use std::mem::MaybeUninit;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use mimalloc as _;
+use mimalloc::sys::{mi_option_arena_purge_min_size, mi_option_purge_delay, mi_option_t};
 
 use super::CoreRuntime;
 use super::huge_pages::page_bytes;
@@ -18,10 +19,34 @@ const SLAB_PAUSE: Duration = Duration::from_millis(2);
 
 static IS_PROCESS_IDLE: AtomicBool = AtomicBool::new(false);
 
-unsafe extern "C" {
-    /// Takes in what other threads have freed of this one's, and gives back pages that have been free for a second.
-    /// With `force`, it gives back all free pages, including those that this thread keeps for reuse.
-    safe fn mi_collect(force: bool);
+/// A changed option of the allocator, which is restored on drop.
+pub(super) struct AllocatorOption {
+    option: mi_option_t,
+    original: c_long,
+}
+
+impl AllocatorOption {
+    /// Returns free pages to the kernel at once, before a small allocation can reuse and so keep them.
+    pub(super) fn purge_at_once() -> Self {
+        Self::set(mi_option_purge_delay, 0)
+    }
+
+    /// By default the allocator returns only free ranges of the size of a huge page.
+    pub(super) fn purge_small_ranges() -> Self {
+        Self::set(mi_option_arena_purge_min_size, (page_bytes() >> 10) as c_long)
+    }
+
+    fn set(option: mi_option_t, value: c_long) -> Self {
+        let original = mimalloc::option_get(option);
+        mimalloc::option_set(option, value);
+        Self { option, original }
+    }
+}
+
+impl Drop for AllocatorOption {
+    fn drop(&mut self) {
+        mimalloc::option_set(self.option, self.original);
+    }
 }
 
 /// While the process is idle, its cores keep no free pages for reuse.
@@ -31,7 +56,7 @@ pub(super) fn set_process_idle(is_idle: bool) {
 
 /// Returns the allocator's free pages to the kernel, except those that other threads keep.
 pub(super) fn release_free_pages() {
-    mi_collect(true);
+    mimalloc::collect(true);
 }
 
 /// Returns the pages of this thread's stack that only earlier, deeper calls have used.
@@ -60,7 +85,8 @@ pub(super) async fn shrink(runtime: CoreRuntime) {
     loop {
         runtime.sleep(INTERVAL).await;
         let is_idle = IS_PROCESS_IDLE.load(Ordering::Relaxed);
-        mi_collect(is_idle);
+        // This also takes in what other threads have freed of this one's memory.
+        mimalloc::collect(is_idle);
         if is_idle {
             release_stack();
         }
