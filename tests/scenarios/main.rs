@@ -21,6 +21,7 @@ mod lost_credentials;
 mod lost_set;
 mod many_versions;
 mod missing_set;
+mod move_status;
 mod node_loss;
 mod partitions;
 mod paused_nodes;

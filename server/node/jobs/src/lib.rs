@@ -39,6 +39,7 @@ pub use rebalance::partitions::{LogMoveProgress, MoveStart};
 pub use rebalance::payloads::PayloadMoveProgress;
 pub use rebalance::recode::{Recode, WideningStep};
 pub use rebalance::reshape::{RESHAPE_RECORD, Reshape, ReshapePhase, ReshapeSide};
+pub use rebalance::space::stored_bytes;
 pub use replication::Replication;
 pub use replication::backlog::PendingVersion;
 pub use replication::resync::{

@@ -29,7 +29,7 @@ mod rewrite;
 mod room;
 #[cfg(test)]
 mod room_tests;
-mod space;
+pub(crate) mod space;
 mod versions;
 mod window;
 

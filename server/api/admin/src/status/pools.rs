@@ -57,7 +57,7 @@ fn add_progress(info: &mut DecommissionInfo, decommission: &Decommission, moves:
     info.start_size = decommission.free_bytes;
     info.complete = decommission.phase == Phase::Complete;
     info.canceled = decommission.phase == Phase::Canceled;
-    info.objects_decommissioned = totals().map(|set| set.keys + set.keys_of_open_move).sum();
+    info.objects_decommissioned = totals().map(|set| set.moved_keys()).sum();
     info.bytes_decommissioned = totals().map(|set| set.bytes).sum();
     info.versions_lost = Some(totals().map(|set| set.lost).sum());
     if decommission.phase == Phase::Complete {
@@ -65,11 +65,9 @@ fn add_progress(info: &mut DecommissionInfo, decommission: &Decommission, moves:
         info.total_size = decommission.capacity_bytes;
         info.current_size = decommission.capacity_bytes;
     } else {
-        // The drives were polled at another time, so a released object could count twice.
-        if let Some(left) = totals().map(|set| set.left_bytes).sum::<Option<u64>>()
-            && decommission.phase == Phase::Draining
-        {
-            info.bytes_left = Some(left);
+        if decommission.phase == Phase::Draining {
+            let left = totals().map(|set| Some(set.left_bytes? + set.overflow_bytes));
+            info.bytes_left = left.sum::<Option<u64>>().or(info.bytes_left);
         }
         info.objects_decommissioned_failed =
             totals().map(|set| set.failed_logs + set.failed_payloads).sum();
@@ -77,12 +75,11 @@ fn add_progress(info: &mut DecommissionInfo, decommission: &Decommission, moves:
     }
 }
 
-/// The bytes of objects in a pool. An offline drive counts as holding the mean of the others in its set.
+/// The space that the objects of a pool take, without their parity.
 fn stored_bytes(places: &DeploymentInventory, sets: &[SetState], pool: usize) -> u64 {
     let numbers = places.pools[pool].set_numbers();
     let of_set = |set: &SetState| {
-        let sum: u64 = set.drives.iter().map(|(_, drive)| drive.payload_bytes).sum();
-        Some(sum.checked_div(set.drives.len() as u64)? * set.data_drives as u64)
+        basalt_jobs::stored_bytes(set.drives.iter().map(|(_, drive)| drive), set.data_drives as u64)
     };
     sets.iter().filter(|set| numbers.contains(&set.set.0)).filter_map(of_set).sum()
 }

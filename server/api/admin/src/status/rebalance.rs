@@ -16,6 +16,7 @@ use basalt_engine::seam::Clock;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::SetIndex;
 use basalt_sets::placement::assignment::Assignment;
+use basalt_sets::placement::assignment::control::Phase;
 use basalt_store::{Result, Store};
 use futures_util::future::try_join_all;
 
@@ -39,8 +40,14 @@ pub(crate) struct RebalanceInputs {
 impl RebalanceInputs {
     pub(crate) async fn read(store: &Store) -> Result<Self> {
         let assignment = store.registers().current_assignment().await?;
-        let read = |set| RebalanceTotals::read(store, SetIndex(set), &assignment);
-        let moved = try_join_all((0..store.sets().count()).map(read)).await?;
+        let read = async |set| {
+            let mut totals = RebalanceTotals::read(store, set, &assignment).await?;
+            if assignment.decommission_of(set).is_some_and(|it| it.phase == Phase::Draining) {
+                totals.left_bytes = totals.left_or_estimate(store, set).await;
+            }
+            Result::Ok(totals)
+        };
+        let moved = try_join_all((0..store.sets().count()).map(SetIndex).map(&read)).await?;
         let formed = usize::from(store.sets().formed_count());
         Ok(Self { assignment, moved, formed, now_ms: store.runtime().wall().0 })
     }
@@ -111,7 +118,7 @@ impl RebalanceInputs {
         let began_ms = each(|set| set.began_ms).min().unwrap_or(self.now_ms);
         let ended_ms = each(|set| set.ended_ms).max().filter(|_| is_completed);
         let left_ms = each(|set| set.left_ms).max().unwrap_or(0);
-        let keys: u64 = each(|set| set.keys + set.keys_of_open_move).sum();
+        let keys: u64 = each(RebalanceTotals::moved_keys).sum();
         let status = match is_completed {
             _ if assignment.is_paused() => "Stopped",
             true => "Completed",

@@ -4,7 +4,6 @@
 
 pub mod moved;
 mod overflow;
-mod releases;
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -26,7 +25,6 @@ use crate::runner::{
     Context, Next, Ownership, Reporter, Runner, Schedule, Scope, StepResult, Worker,
 };
 use moved::{RebalanceTotals, latest_decommission};
-use releases::RecentReleases;
 
 /// Shorter than the restart of a restored set.
 const SET_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -41,6 +39,8 @@ const OFFLINE_DRIVE_TIMEOUT: Duration = Duration::from_secs(60);
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 const OWNER_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const SAVE_INTERVAL: Duration = Duration::from_secs(2);
+/// How long drives may keep released data: a read lease, and the orphan sweep after it.
+const KEPT_MAX: Duration = Duration::from_secs(150);
 
 /// Returns at once if there has only ever been one pool.
 pub(super) async fn run(runner: Runner, store: Store, set: SetIndex, ownership: Ownership) {
@@ -61,13 +61,13 @@ pub(super) async fn run(runner: Runner, store: Store, set: SetIndex, ownership: 
         data_obstacle: None,
         overflow_obstacle: Rc::clone(&overflow_obstacle),
         shown_offline: None,
+        retry_at: None,
         was_held_up: false,
-        has_resumed: false,
-        released: RecentReleases::default(),
+        released_at: None,
         moved: Rc::clone(&moved),
     };
-    let returning =
-        overflow::OverflowReturn { store: store.clone(), set, obstacle: overflow_obstacle };
+    let (obstacle, totals) = (overflow_obstacle, Rc::clone(&moved));
+    let returning = overflow::OverflowReturn { store: store.clone(), set, obstacle, totals };
     let returning = runner.clone().task(Scope::Set(set), ownership.clone(), |_| returning);
     let task = runner.task(Scope::Set(set), ownership, |_| worker);
     join3(task, returning, save_totals_forever(&store, set, &moved)).await;
@@ -90,12 +90,11 @@ async fn withdraw_when_online(
     offline: Option<SetIndex>,
     moved: &RefCell<Option<RebalanceTotals>>,
 ) {
-    while let Some(set) = offline {
-        store.runtime().sleep(SAVE_INTERVAL).await;
-        if store.rebalancer().has_all_drives(set).await {
-            moved.borrow_mut().iter_mut().for_each(|totals| totals.obstacle = None);
-            break;
+    if let Some(set) = offline {
+        while !store.rebalancer().has_all_drives(set).await {
+            store.runtime().sleep(SAVE_INTERVAL).await;
         }
+        moved.borrow_mut().iter_mut().for_each(|totals| totals.obstacle = None);
     }
     std::future::pending().await
 }
@@ -141,11 +140,12 @@ pub(super) struct SetRebalancer {
     overflow_obstacle: Rc<RefCell<Option<Obstacle>>>,
     /// The set whose offline drives the status names.
     shown_offline: Option<SetIndex>,
+    /// When the next step is due if these drives stay offline.
+    retry_at: Option<Moment>,
     /// Whether the last step had an obstacle of its own, so that this one probably repeats its scan.
     was_held_up: bool,
-    /// Whether the totals are the stored ones, which may lack what had moved just before a crash.
-    has_resumed: bool,
-    released: RecentReleases,
+    /// When the set last released data.
+    released_at: Option<Moment>,
     /// `None` while another node works.
     moved: Rc<RefCell<Option<RebalanceTotals>>>,
 }
@@ -169,6 +169,13 @@ impl Worker for SetRebalancer {
 
     async fn step(&mut self, context: &Context) -> StepResult {
         let (clock, reporter) = (self.store.runtime().clone(), context.reporter());
+        if let Some((set, due)) = self.shown_offline.zip(self.retry_at)
+            && clock.now() < due
+            && !self.store.rebalancer().has_all_drives(set).await
+        {
+            return Ok(Next::After(SAVE_INTERVAL.min(due.since(clock.now()))));
+        }
+        self.retry_at = None;
         if let Some(Obstacle::Drive(set)) = self.data_obstacle
             && self.store.rebalancer().has_all_drives(set).await
         {
@@ -186,11 +193,14 @@ impl Worker for SetRebalancer {
             }
         };
         let Some(activity) = activity else { return Ok(self.skip().await) };
-        let failure = activity.as_ref().err().map(|error| Obstacle::Interrupted(error.to_string()));
-        let obstacle = self.obstacle.take().or(failure.filter(|_| self.is_interrupted));
+        let failure = match activity.as_ref().err().filter(|_| self.is_interrupted) {
+            Some(error) => Some(self.store.rebalancer().obstacle_of_step(error).await),
+            None => None,
+        };
+        let obstacle = self.obstacle.take().or(failure);
         self.was_held_up = obstacle.is_some();
         // Only in a reshape does the source free space on the destination's drives.
-        let is_releasing = self.released.bytes(self.store.runtime().now()) > 0
+        let is_releasing = self.released_at.is_some_and(|at| clock.now().since(at) < KEPT_MAX)
             && self.store.stager().expects_reshape();
         let obstacle = obstacle.max(self.data_obstacle.clone());
         self.shown_offline =
@@ -208,7 +218,7 @@ impl Worker for SetRebalancer {
             Activity::Waiting => Next::After(BUSY_INTERVAL),
             Activity::Stalled => {
                 self.stalled_steps = stalled + 1;
-                Next::After(STALLED.ceiling(stalled))
+                self.pause(STALLED.ceiling(stalled)).await
             }
             Activity::Idle => Next::Interval,
         })
@@ -216,7 +226,7 @@ impl Worker for SetRebalancer {
 
     async fn skip(&mut self) -> Next {
         self.moved.take();
-        (self.offline_since, self.data_obstacle) = (None, None);
+        (self.offline_since, self.data_obstacle, self.retry_at) = (None, None, None);
         Next::Interval
     }
 }
@@ -224,6 +234,17 @@ impl Worker for SetRebalancer {
 impl SetRebalancer {
     fn note(&self, change: impl FnOnce(RebalanceTotals) -> RebalanceTotals) {
         self.moved.replace(self.moved.take().map(change));
+    }
+
+    /// Delays the next step by `pause`, or until the offline drives that hold up the move have returned.
+    async fn pause(&mut self, pause: Duration) -> Next {
+        match self.shown_offline {
+            Some(set) if !self.store.rebalancer().has_all_drives(set).await => {
+                self.retry_at = Some(self.store.runtime().now().plus(pause));
+                Next::After(pause.min(SAVE_INTERVAL))
+            }
+            _ => Next::After(pause),
+        }
     }
 
     fn now_ms(&self) -> u64 {
@@ -268,7 +289,6 @@ impl SetRebalancer {
         if counted != Some(latest_decommission(&assignment)) {
             let totals = RebalanceTotals::read(&self.store, set, &assignment).await;
             self.moved.replace(totals.ok());
-            self.has_resumed = true;
         }
         if self.at_rest == Some(assignment.number) {
             self.rest(assignment.number);
@@ -353,7 +373,7 @@ impl SetRebalancer {
     ) -> Result<Activity> {
         let (set, rebalancer) = (self.set, self.store.rebalancer());
         // Another node may have ended the move.
-        self.note(|moved| RebalanceTotals { failed_logs: 0, ..moved });
+        self.note(|moved| RebalanceTotals { failed_logs: 0, ..moved.with_ended(u64::MAX) });
         let state =
             assignment.has_decommissions().then(|| (assignment.plan(), assignment.surplus(set)));
         let followed = match state.is_some() && self.clean_at == state {
@@ -376,6 +396,10 @@ impl SetRebalancer {
                     "the move is waiting for free space on its destination"
                 );
                 self.obstacle = Some(Obstacle::Space(to));
+                return Ok(Activity::Stalled);
+            }
+            MoveStart::AwaitsDrives(to) => {
+                self.obstacle = Some(Obstacle::Drive(to));
                 return Ok(Activity::Stalled);
             }
             MoveStart::AwaitsPurge(to) => {
@@ -481,10 +505,8 @@ impl SetRebalancer {
         reporter.finish_pass();
         let (from, to, keys, failed) = (one.from.0, one.to.0, walked.moving, walked.failed);
         self.note(|moved| RebalanceTotals {
-            keys: moved.keys + walked.ended,
-            keys_of_open_move: keys - failed - walked.ended,
             failed_logs: failed,
-            ..moved
+            ..moved.with_ended(walked.ended)
         });
         if failed > 0 {
             tracing::info!(
@@ -510,26 +532,28 @@ impl SetRebalancer {
 
     async fn rebalance_payloads(&mut self, reporter: &Reporter) -> Result<PayloadMoveProgress> {
         let set = self.set;
-        let (mut before, mut counted) =
-            (Option::clone(&self.moved.borrow()).unwrap_or_default(), (0, 0));
+        let before = Option::clone(&self.moved.borrow()).unwrap_or_default();
         let mut report = Report::begin(self.store.runtime(), before.keys);
-        let now = || self.store.runtime().now();
-        let rebalancer = self.store.rebalancer();
-        let held = rebalancer.held_bytes(set).await;
-        let held = held.map(|held| self.released.still_to_move(held, before.left_bytes, now()));
-        if let Some((left, held)) = before.left_bytes.zip(held)
-            && self.has_resumed
-        {
-            before.bytes += left.saturating_sub(held);
+        let (clock, rebalancer) = (self.store.runtime().clone(), self.store.rebalancer());
+        let now = || clock.now();
+        let is_leaving = self.store.registers().assignment_cache().known().is_leaving(set);
+        let mut forwarded = None;
+        if is_leaving && let Some(left) = before.left_or_estimate(&self.store, set).await {
+            self.note(|moved| RebalanceTotals { left_bytes: Some(left), ..moved });
+            let here = rebalancer.live_bytes(set).await.filter(|_| before.left_bytes.is_some());
+            forwarded = here.map(|here| left.saturating_sub(here));
         }
+        let mut counted = (0, 0);
         let followed = rebalancer.rebalance_payloads(set, |followed| {
             reporter.set_pass_position(followed.seals, report.all);
             let last = std::mem::replace(&mut counted, (followed.ended, followed.bytes));
-            reporter.add_processed(followed.bytes - last.1);
+            let released = followed.bytes - last.1;
+            reporter.add_processed(released);
+            self.released_at = (released > 0).then(now).or(self.released_at);
             let left_ms = report.left_ms(now(), followed.seals);
             self.note(|moved| RebalanceTotals {
-                bytes: before.bytes + followed.bytes,
-                left_bytes: held.map(|held| held.saturating_sub(followed.bytes)),
+                bytes: moved.bytes + released,
+                left_bytes: moved.left_bytes.map(|left| left.saturating_sub(released)),
                 lost: before.lost + followed.lost,
                 advanced_ms: if last == counted { moved.advanced_ms } else { self.now_ms() },
                 failed_payloads: moved.failed_payloads.max(followed.failed),
@@ -554,8 +578,12 @@ impl SetRebalancer {
             failed_bytes: followed.failed_bytes,
             ..moved
         });
-        self.has_resumed = false;
-        self.released.add(followed.bytes, self.store.runtime().now());
+        if is_leaving
+            && followed.is_complete
+            && let Some(here) = rebalancer.live_bytes(set).await
+        {
+            self.note(|moved| moved.recounted(&followed, forwarded, here));
+        }
         self.data_obstacle.clone_from(&followed.obstacle);
         reporter.finish_pass();
         if followed.ended > 0 {

@@ -46,6 +46,8 @@ pub struct OverflowProgress {
     /// The records that were deleted, and the size of their payloads.
     pub ended: u64,
     pub bytes: u64,
+    /// The size of the other records' payloads.
+    pub kept_bytes: u64,
     /// Set at the end of the pass.
     pub obstacle: Option<Obstacle>,
 }
@@ -83,8 +85,10 @@ impl Rebalancer {
                     }
                 }
                 done.records += page.len() as u64;
+                done.kept_bytes += page.iter().map(|found| found.record.size()).sum::<u64>();
                 for ended in Box::pin(self.end_page(&pass, &page)).await {
                     (done.ended, done.bytes) = (done.ended + 1, done.bytes + ended.record.size());
+                    done.kept_bytes -= ended.record.size();
                 }
                 progress(done.clone());
             }

@@ -60,6 +60,8 @@ pub enum MoveStart {
     Again,
     /// This set had the partitions before, and has not purged their keys yet.
     AwaitsPurge(SetIndex),
+    /// An offline or healing drive of this set may have outdated records of the keys.
+    AwaitsDrives(SetIndex),
     /// This set has too little free space for more data.
     AwaitsRoom(SetIndex),
 }
@@ -301,8 +303,10 @@ impl Rebalancer {
                 clock.sleep(clock.now().since(began) * CATCH_UP_PAUSE_FACTOR).await;
                 return Ok(MoveStart::CatchingUp);
             }
-            if (one.to < from || seen.has_moved_back()) && self.has_former_logs(&one).await? {
-                return Ok(MoveStart::AwaitsPurge(one.to));
+            if (one.to < from || seen.has_moved_back())
+                && let Some(waiting) = self.await_former_logs(&one).await?
+            {
+                return Ok(waiting);
             }
             let begin =
                 |now: &Assignment| now.with_move(&one).filter(|_| now.plan() == seen.plan());
@@ -314,9 +318,9 @@ impl Rebalancer {
         })
     }
 
-    /// Whether any drive of the destination still has a key from when the partitions were there before.
-    /// Its forwarding record or tombstone would outrank the head that returns.
-    async fn has_former_logs(&self, one: &Move) -> Result<bool> {
+    /// The reason to wait, if any drive of the destination may still have a key from when the partitions were
+    /// there before. Its forwarding record or tombstone would outrank the head that returns.
+    async fn await_former_logs(&self, one: &Move) -> Result<Option<MoveStart>> {
         let buckets = self.store.registers().scan_buckets(Consistency::Linearizable).await?;
         if self.key_without_partition(one.from, &buckets).await?.is_some() {
             return Err(Error::BucketUnreadable);
@@ -328,18 +332,14 @@ impl Rebalancer {
             let unheard = page.unheard
                 | (self.store.sets().occupied(set) - self.store.sets().voting_drives(set));
             if !unheard.is_empty() {
-                return Err(Error::Unavailable {
-                    set,
-                    action: "receive keys from a newer pool",
-                    short_by: unheard.len() as u32,
-                });
+                return Ok(Some(MoveStart::AwaitsDrives(set)));
             }
             if page.keys.iter().any(|key| partition_of(key).is_some()) {
-                return Ok(true);
+                return Ok(Some(MoveStart::AwaitsPurge(set)));
             }
             next = page.next.map(Some);
         }
-        Ok(false)
+        Ok(None)
     }
 
     /// Ends a key's log on the source of its move, regardless of its state on the destination. Otherwise a record

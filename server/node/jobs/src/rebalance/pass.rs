@@ -88,6 +88,16 @@ impl Rebalancer {
         }
     }
 
+    /// For an error that has ended a whole step.
+    pub async fn obstacle_of_step(&self, error: &Error) -> Obstacle {
+        match error {
+            Error::Unavailable { set, .. } if !self.has_all_drives(*set).await => {
+                Obstacle::Drive(*set)
+            }
+            _ => Obstacle::Interrupted(error.to_string()),
+        }
+    }
+
     pub(super) async fn object_obstacle(&self, key: &Key, cause: impl Display) -> Obstacle {
         let (bucket, key) = self.names_of(key).await;
         Obstacle::Object { bucket, key, cause: cause.to_string() }

@@ -50,6 +50,11 @@ pub struct PayloadMoveProgress {
     /// Those that stay because of an error, and the size of their records' data.
     pub failed: u64,
     pub failed_bytes: u64,
+    /// The size of the data behind the records that stay without an error, and of that left to overflow records.
+    pub kept_bytes: u64,
+    pub overflow_bytes: u64,
+    /// Whether the pass has ended, and has seen every forwarding record.
+    pub is_complete: bool,
     /// Keys that could not be read, and may be forwarding records.
     pub unread: u64,
     /// Versions that have moved as lost.
@@ -67,8 +72,8 @@ impl PayloadMoveProgress {
     fn add(&mut self, seal: &Record, outcome: &SealOutcome) {
         self.seals += u64::from(!matches!(outcome, SealOutcome::Narrowed(_)));
         let (count, bytes) = match outcome {
-            SealOutcome::Kept => return,
-            SealOutcome::Replaced => return self.ended += 1,
+            SealOutcome::Kept => return self.kept_bytes += seal.size(),
+            SealOutcome::Replaced => (&mut self.ended, &mut self.overflow_bytes),
             SealOutcome::Narrowed(next) => return self.bytes += seal.size() - next.size(),
             SealOutcome::Ended => (&mut self.ended, &mut self.bytes),
             SealOutcome::Failed => (&mut self.failed, &mut self.failed_bytes),
@@ -144,6 +149,7 @@ impl Rebalancer {
         // Keys that could not be listed may be forwarding records, so the set is not done.
         followed.unread = skip_log.count();
         followed.seals += followed.unread;
+        followed.is_complete = followed.unread == 0;
         if followed.failed + followed.unread == 0 {
             self.note_nothing_kept(JOB, set);
         }

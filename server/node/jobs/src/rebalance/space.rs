@@ -1,5 +1,6 @@
 //! The space of erasure sets, which decides their shares and whether a pool can be decommissioned.
 
+use basalt_engine::request::DriveStatus;
 use basalt_engine::units::SetIndex;
 use basalt_sets::api::StorageClass;
 use basalt_sets::error::{Error, Result};
@@ -27,6 +28,17 @@ pub(super) struct Space {
 pub(super) fn partitions_per_move(capacity: u64, bytes: u64, partitions: u16) -> u16 {
     let per_partition = bytes / u64::from(partitions.max(1));
     (capacity / MOVES_PER_SET / per_partition.max(1)).clamp(1, PARTITIONS.into()) as u16
+}
+
+/// The space that objects take on a set without their parity, if any of its `drives` has answered. The median drive
+/// counts for all, because a new drive holds too little, and one that was offline too much or too little.
+pub fn stored_bytes<'a>(
+    drives: impl IntoIterator<Item = &'a DriveStatus>,
+    data_drives: u64,
+) -> Option<u64> {
+    let mut bytes = Vec::from_iter(drives.into_iter().map(|drive| drive.payload_bytes));
+    bytes.sort_unstable();
+    Some(bytes.get(bytes.len() / 2)? * data_drives)
 }
 
 pub(super) fn share(capacity: u64) -> u32 {
@@ -86,11 +98,15 @@ impl Rebalancer {
         sets.drive_count(set) as u64 - u64::from(sets.parity(set, StorageClass::Standard))
     }
 
-    /// The bytes of objects on the set, by the mean of the drives that answer.
+    /// The size of the versions whose keys are on the set, as clients see it.
+    pub async fn live_bytes(&self, set: SetIndex) -> Option<u64> {
+        let usages = self.store.buckets().usage_of_set(set).await.ok()?;
+        Some(usages.values().map(|usage| usage.bytes).sum())
+    }
+
+    /// The [`stored_bytes`] of the set.
     pub async fn held_bytes(&self, set: SetIndex) -> Option<u64> {
-        let (drives, data) = (self.statuses(set).await, self.data_drives(set));
-        let sum: u64 = drives.iter().map(|drive| drive.payload_bytes).sum();
-        Some(sum.checked_div(drives.len() as u64)? * data)
+        stored_bytes(&self.statuses(set).await, self.data_drives(set))
     }
 
     /// The smallest and the fullest drive count for all.

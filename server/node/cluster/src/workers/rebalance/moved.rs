@@ -4,6 +4,7 @@
 
 use basalt_engine::seam::Clock;
 use basalt_engine::units::SetIndex;
+use basalt_jobs::{Jobs, PayloadMoveProgress};
 use basalt_sets::placement::assignment::Assignment;
 use basalt_store::{Result, Store};
 use serde::{Deserialize, Serialize};
@@ -22,7 +23,7 @@ pub struct RebalanceTotals {
     pub began_ms: u64,
     /// The keys of moves that have ended.
     pub keys: u64,
-    /// Every pass recounts them.
+    /// The highest count of any scan since then. A later scan misses the keys that were purged meanwhile.
     pub keys_of_open_move: u64,
     /// The bytes of payload that the set has released.
     pub bytes: u64,
@@ -33,8 +34,10 @@ pub struct RebalanceTotals {
     pub failed_bytes: u64,
     /// Versions that have moved as lost.
     pub lost: u64,
-    /// The bytes that the set still holds, measured together with `bytes`.
+    /// The bytes that a leaving set has yet to release, behind its keys and behind its overflow records. Like
+    /// `bytes`, these are the sizes of versions: small and compressed objects take another amount of space.
     pub left_bytes: Option<u64>,
+    pub overflow_bytes: u64,
     /// When keys or bytes last moved.
     pub advanced_ms: u64,
     /// What holds up some or all of the work, with its remedy.
@@ -56,6 +59,45 @@ impl RebalanceTotals {
             .unwrap_or(Self { sets, decommission, began_ms, ..Self::default() }))
     }
 
+    pub fn moved_keys(&self) -> u64 {
+        self.keys + self.keys_of_open_move
+    }
+
+    /// Notes that the move has ended for so many of the counted `keys`.
+    #[must_use]
+    pub(super) fn with_ended(self, keys: u64) -> Self {
+        let keys = keys.min(self.keys_of_open_move);
+        Self { keys: self.keys + keys, keys_of_open_move: self.keys_of_open_move - keys, ..self }
+    }
+
+    /// `left_bytes`, or an estimate if no pass has counted them yet.
+    pub async fn left_or_estimate(&self, store: &Store, set: SetIndex) -> Option<u64> {
+        match self.left_bytes {
+            Some(left) => Some(left),
+            None if self.moved_keys() == 0 => store.rebalancer().live_bytes(set).await,
+            // Only the drives' space shows the data of keys that have left.
+            None => store.rebalancer().held_bytes(set).await,
+        }
+    }
+
+    /// Corrects the bytes after a complete `pass`, when the keys on the set have `live_bytes`. What the pass has
+    /// not found of the `forwarded` bytes was released by a node whose count was lost.
+    #[must_use]
+    pub(super) fn recounted(
+        self,
+        pass: &PayloadMoveProgress,
+        forwarded: Option<u64>,
+        live_bytes: u64,
+    ) -> Self {
+        let remaining = pass.kept_bytes + pass.failed_bytes;
+        let found = remaining + pass.bytes + pass.overflow_bytes;
+        Self {
+            bytes: self.bytes + forwarded.unwrap_or(0).saturating_sub(found),
+            left_bytes: Some(live_bytes + remaining),
+            ..self
+        }
+    }
+
     /// Whether nothing moves, so that no time can be estimated. One copy may take a while.
     pub fn is_stalled(&self, now_ms: u64) -> bool {
         let idle_ms = now_ms.saturating_sub(self.advanced_ms.max(self.began_ms));
@@ -66,18 +108,22 @@ impl RebalanceTotals {
     /// again.
     pub async fn write(&self, store: &Store, set: SetIndex) -> Result<()> {
         let before = store.values().get_for_update(&name(set)).await?;
-        let stays = |kept: Self| {
-            kept == *self
-                || (kept.sets, kept.decommission, kept.at_rest)
-                    > (self.sets, self.decommission, self.at_rest)
-        };
-        if decode(before.bytes.as_deref()).is_some_and(stays) {
+        let Some(next) = self.replacing(&decode(before.bytes.as_deref()).unwrap_or_default())
+        else {
             return Ok(());
+        };
+        let next = serde_json::to_vec(&next).expect("numbers and text");
+        store.values().update(before, Some(next.into())).await
+    }
+
+    /// What to store in place of `kept`, if anything. The count of keys never falls.
+    fn replacing(&self, kept: &Self) -> Option<Self> {
+        let stage = |it: &Self| (it.sets, it.decommission, it.at_rest);
+        let mut next = self.clone();
+        if (kept.sets, kept.decommission) == (self.sets, self.decommission) {
+            next.keys_of_open_move += kept.moved_keys().saturating_sub(self.moved_keys());
         }
-        store
-            .values()
-            .update(before, Some(serde_json::to_vec(self).expect("numbers and text").into()))
-            .await
+        (next != *kept && stage(kept) <= stage(self)).then_some(next)
     }
 }
 

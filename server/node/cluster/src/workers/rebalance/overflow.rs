@@ -9,6 +9,7 @@ use basalt_engine::units::SetIndex;
 use basalt_jobs::{Jobs, Obstacle, OverflowProgress};
 use basalt_store::Store;
 
+use super::moved::RebalanceTotals;
 use crate::runner::{Context, Next, Schedule, StepResult, Worker};
 
 const INTERVAL: Duration = Duration::from_secs(20);
@@ -20,6 +21,8 @@ pub(super) struct OverflowReturn {
     pub set: SetIndex,
     /// Of the last pass.
     pub obstacle: Rc<RefCell<Option<Obstacle>>>,
+    /// Those of the set's rebalancing worker. A decommission counts the returned data as moved.
+    pub totals: Rc<RefCell<Option<RebalanceTotals>>>,
 }
 
 impl Worker for OverflowReturn {
@@ -39,11 +42,21 @@ impl Worker for OverflowReturn {
             return Ok(Next::Interval);
         }
         let (began, counted) = (store.runtime().now(), Cell::new(0));
+        let is_leaving = || store.registers().assignment_cache().known().is_leaving(set);
         let count = |done: OverflowProgress| {
-            reporter.add_processed(done.bytes - counted.replace(done.bytes));
+            let released = done.bytes - counted.replace(done.bytes);
+            reporter.add_processed(released);
+            if let Some(totals) = self.totals.borrow_mut().as_mut().filter(|_| is_leaving()) {
+                totals.bytes += released;
+                totals.overflow_bytes = totals.overflow_bytes.saturating_sub(released);
+                if released > 0 {
+                    totals.advanced_ms = store.runtime().wall().0;
+                }
+            }
         };
-        let OverflowProgress { records, ended, bytes, obstacle } =
+        let OverflowProgress { records, ended, bytes, kept_bytes, obstacle } =
             store.rebalancer().end_overflow(set, &count).await?;
+        self.totals.borrow_mut().iter_mut().for_each(|totals| totals.overflow_bytes = kept_bytes);
         reporter.finish_pass();
         self.obstacle.replace(obstacle);
         if ended == 0 {
@@ -56,7 +69,6 @@ impl Worker for OverflowReturn {
             left = records - ended,
             "released data that this erasure set took while another was full"
         );
-        let is_leaving = store.registers().assignment_cache().known().is_leaving(set);
-        Ok(if is_leaving { Next::Now } else { Next::Interval })
+        Ok(if is_leaving() { Next::Now } else { Next::Interval })
     }
 }
