@@ -10,7 +10,7 @@ use basalt_jobs::Jobs;
 use basalt_world::processes;
 use basalt_world::scripted::{ScriptedCluster, Setting};
 
-use crate::clients::{Load, fill};
+use crate::clients::{Load, fill, p99};
 use crate::hardware::{
     self, DRIVE, LINK_BYTES_PER_SECOND, MIB, MS, Staged, UNCOUNTED, setting, time_until,
 };
@@ -21,6 +21,8 @@ const OBJECTS: usize = 120;
 const SHARD_BYTES: u64 = (OBJECTS * OBJECT_BYTES / 12) as u64;
 /// The position that is healed.
 const POSITION: u8 = 3;
+/// The clients send about 150 GETs while a drive is healed, which is too few for a p99.
+const MIXED_ROUNDS: usize = 4;
 
 /// The highest p99 of PUTs and of GETs beside background work.
 const P99_MAX: [Duration; 2] = [Duration::from_millis(5), Duration::from_millis(3)];
@@ -45,9 +47,11 @@ struct Measured {
 /// Starts clients on the first three nodes. Returns the small PUTs, the GETs of 1 MiB and the others.
 fn start_clients(cluster: &ScriptedCluster, traffic: Traffic) -> [Load; 3] {
     let [puts, gets, large]: [Load; 3] = Default::default();
+    // An overwrite takes one more round, so every PUT gets a key that no earlier client has written.
+    let folder = cluster.world.wall().0;
     for node in 0..3 {
         puts.client(cluster, node, 0).repeat(MS, async move |it, turn| {
-            it.put(&format!("small/{node}/{turn}"), 4 << 10).await;
+            it.put(&format!("small/{folder}/{node}/{turn}"), 4 << 10).await;
         });
         gets.client(cluster, node, 0).repeat(MS, async move |it, turn| {
             it.get_range(&(turn % 8).to_string(), node * MIB, MIB).await;
@@ -75,23 +79,30 @@ async fn usual_latencies(cluster: &ScriptedCluster, traffic: Traffic) -> [Durati
     [0, 1].map(|at| loads[at].take_p99())
 }
 
-/// Measures while `done` rises from a tenth of `bytes` to nine tenths.
+/// Calls `begin` for each of the `rounds`, and measures while `done` rises by a tenth of `bytes` to nine tenths.
 async fn measure(
     cluster: &ScriptedCluster,
     (traffic, usual): (Traffic, [Duration; 2]),
-    bytes: u64,
+    (bytes, rounds): (u64, usize),
+    begin: impl AsyncFn(),
     done: impl Fn() -> u64,
 ) -> Measured {
-    let (before, tenth) = (done(), bytes / 10);
-    time_until(cluster, before + tenth, &done).await;
-    let loads = start_clients(cluster, traffic);
-    let took = time_until(cluster, before + 9 * tenth, &done).await;
-    let p99 = [0, 1].map(|at| [usual[at], loads[at].take_p99()]);
-    loads.iter().for_each(Load::stop);
-    time_until(cluster, before + bytes, &done).await;
-    cluster.pass(100 * MS).await;
-    assert!(done() - before <= bytes + tenth / 5, "shards were written twice");
-    Measured { traffic, rate: 8.0 * tenth as f64 / took.as_secs_f64(), p99 }
+    let (tenth, mut took, mut latencies) = (bytes / 10, Duration::ZERO, [Vec::new(), Vec::new()]);
+    for _ in 0..rounds {
+        begin().await;
+        let before = done();
+        time_until(cluster, before + tenth, &done).await;
+        let loads = start_clients(cluster, traffic);
+        took += time_until(cluster, before + 9 * tenth, &done).await;
+        latencies.iter_mut().zip(&loads).for_each(|(all, load)| all.extend(load.take_latencies()));
+        loads.iter().for_each(Load::stop);
+        time_until(cluster, before + bytes, &done).await;
+        cluster.pass(100 * MS).await;
+        assert!(done() - before <= bytes + tenth / 5, "shards were written twice");
+    }
+    let during = latencies.map(p99);
+    let rate = (8 * rounds) as f64 * tenth as f64 / took.as_secs_f64();
+    Measured { traffic, rate, p99: [0, 1].map(|at| [usual[at], during[at]]) }
 }
 
 /// Prints the figures and checks the latencies. Returns the rate as a share of `limit`.
@@ -123,11 +134,18 @@ fn replace_drive(
     hardware::run(setting, async move |cluster| {
         write(cluster).await;
         let (bytes, usual) = (staged.on(0, POSITION), usual_latencies(cluster, traffic).await);
-        cluster.pass(2_000 * MS).await;
-        let place = &cluster.machine.places[0][usize::from(POSITION)];
-        place.exchange();
-        place.plug_in();
-        measure(cluster, (traffic, usual), bytes, || staged.on(0, POSITION)).await
+        let replace = async || {
+            while cluster.store().sets().voting_drives(SetIndex(0)).len() < 16 {
+                cluster.pass(100 * MS).await;
+            }
+            cluster.pass(2_000 * MS).await;
+            let place = &cluster.machine.places[0][usize::from(POSITION)];
+            place.exchange();
+            place.plug_in();
+        };
+        let rounds = if traffic == Traffic::Mixed { MIXED_ROUNDS } else { 1 };
+        measure(cluster, (traffic, usual), (bytes, rounds), replace, || staged.on(0, POSITION))
+            .await
     })
 }
 
@@ -173,8 +191,9 @@ fn catch_up(traffic: Traffic) -> Measured {
         cluster.pass(1_000 * MS).await;
         fill(cluster, OBJECTS, OBJECT_BYTES).await;
         let usual = usual_latencies(cluster, traffic).await;
-        processes::launch(machine, shared, world, node);
-        measure(cluster, (traffic, usual), SHARD_BYTES, || staged.on(0, POSITION)).await
+        let launch = async || processes::launch(machine, shared, world, node);
+        measure(cluster, (traffic, usual), (SHARD_BYTES, 1), launch, || staged.on(0, POSITION))
+            .await
     })
 }
 
@@ -202,8 +221,9 @@ fn decommission(traffic: Traffic, workers: Option<NonZero<usize>>) -> Measured {
         fill(cluster, 3 * OBJECTS, OBJECT_BYTES).await;
         let (bytes, usual) = (staged.on_set(0), usual_latencies(cluster, traffic).await);
         set_drive_workers(cluster, workers);
-        cluster.store().rebalancer().start_decommission(0..1).await.unwrap();
-        measure(cluster, (traffic, usual), bytes, || staged.on_set(1)).await
+        let start =
+            async || _ = cluster.store().rebalancer().start_decommission(0..1).await.unwrap();
+        measure(cluster, (traffic, usual), (bytes, 1), start, || staged.on_set(1)).await
     })
 }
 

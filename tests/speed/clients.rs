@@ -55,14 +55,21 @@ impl Load {
 
     /// The p99 of the requests that have ended since the last call.
     pub(crate) fn take_p99(&self) -> Duration {
-        let mut latencies = self.latencies.take();
-        latencies.sort_unstable();
-        latencies[latencies.len() * 99 / 100]
+        p99(self.take_latencies())
+    }
+
+    pub(crate) fn take_latencies(&self) -> Vec<Duration> {
+        self.latencies.take()
     }
 
     pub(crate) fn stop(&self) {
         self.is_stopped.set(true);
     }
+}
+
+pub(crate) fn p99(mut latencies: Vec<Duration>) -> Duration {
+    latencies.sort_unstable();
+    latencies[latencies.len() * 99 / 100]
 }
 
 #[derive(Clone)]

@@ -7,9 +7,9 @@ use basalt_engine::units::{BLOCK_BYTES, DriveIndex};
 
 use crate::wire::handshake::ChannelKind;
 
-/// The most that a small transfer moves on all its drives together. A range of 1 MiB is small, and a
-/// whole stripe of a wide erasure set is not.
-const SMALL_BYTES_MAX: u64 = 2 << 20;
+/// The most that a small transfer moves on all its drives together. A range of 1 MiB is small, and so
+/// are the further shards that rebuild one of its own. A whole stripe of a wide erasure set is not.
+const SMALL_BYTES_MAX: u64 = 2560 << 10;
 
 /// `requests` are one node's part of a batch for `drives_asked` drives.
 pub(super) fn channel_for(requests: &[(DriveIndex, Request)], drives_asked: usize) -> ChannelKind {
@@ -97,6 +97,7 @@ mod tests {
         };
         assert_eq!(channel(4, 1), ChannelKind::Small, "a footer");
         assert_eq!(channel(256, 5), ChannelKind::Small, "a range of 1 MiB");
+        assert_eq!(channel(256, 9), ChannelKind::Small, "the rebuild of one of its shards");
         assert_eq!(channel(256, 12), ChannelKind::Bulk, "a whole stripe");
         assert_eq!(channel_for(&[(DriveIndex(0), Request::Status)], 16), ChannelKind::Steps);
     }
