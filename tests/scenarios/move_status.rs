@@ -78,6 +78,7 @@ fn an_offline_drive_is_no_obstacle_once_it_has_returned() {
         await_all_drives(cluster, &store, SetIndex(1)).await;
         cluster.pass(STATUS_DELAY).await;
         let totals = totals_until_the_end(cluster, &store).await;
+        assert!(totals.len() > 20);
         assert!(totals.iter().all(|it| it.obstacle.is_none()), "{:?}", totals[0]);
     });
 }
@@ -185,7 +186,7 @@ fn the_count_of_moved_keys_keeps_those_that_an_earlier_node_has_counted() {
         let totals = totals_until_the_end(cluster, &store).await;
         let mut counts = Vec::from_iter(totals.iter().map(RebalanceTotals::moved_keys));
         counts.dedup();
-        assert!(counts.is_sorted() && counts[0] == 500, "{counts:?}");
+        assert!(counts == [500], "{counts:?}");
     });
 }
 

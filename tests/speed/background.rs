@@ -38,16 +38,17 @@ enum Traffic {
 
 struct Measured {
     traffic: Traffic,
-    /// The rate of the background work, in bytes per second.
+    /// The rate of the background work in its slowest round, in bytes per second.
     rate: f64,
     /// The p99 of PUTs and GETs, before that work and during it.
     p99: [[Duration; 2]; 2],
 }
 
-/// Starts clients on the first three nodes. Returns the small PUTs, the GETs of 1 MiB and the others.
-fn start_clients(cluster: &ScriptedCluster, traffic: Traffic) -> [Load; 3] {
-    let [puts, gets, large]: [Load; 3] = Default::default();
-    // An overwrite takes one more round, so every PUT gets a key that no earlier client has written.
+/// Starts clients on the first three nodes. Returns the small PUTs, the GETs of 1 MiB, the overwrites and the others.
+fn start_clients(cluster: &ScriptedCluster, traffic: Traffic) -> [Load; 4] {
+    let [puts, gets, overwrites, large]: [Load; 4] = Default::default();
+    overwrites.client(cluster, 0, 0).repeat(MS, async |it, _| it.put("small/0", 4 << 10).await);
+    // An overwrite takes one more round, so each other PUT gets a key that no earlier client has written.
     let folder = cluster.world.wall().0;
     for node in 0..3 {
         puts.client(cluster, node, 0).repeat(MS, async move |it, turn| {
@@ -67,7 +68,7 @@ fn start_clients(cluster: &ScriptedCluster, traffic: Traffic) -> [Load; 3] {
             });
         }
     }
-    [puts, gets, large]
+    [puts, gets, overwrites, large]
 }
 
 async fn usual_latencies(cluster: &ScriptedCluster, traffic: Traffic) -> [Duration; 2] {
@@ -87,13 +88,15 @@ async fn measure(
     begin: impl AsyncFn(),
     done: impl Fn() -> u64,
 ) -> Measured {
-    let (tenth, mut took, mut latencies) = (bytes / 10, Duration::ZERO, [Vec::new(), Vec::new()]);
+    let (tenth, mut slowest, mut latencies) =
+        (bytes / 10, Duration::ZERO, [Vec::new(), Vec::new()]);
     for _ in 0..rounds {
         begin().await;
         let before = done();
         time_until(cluster, before + tenth, &done).await;
         let loads = start_clients(cluster, traffic);
-        took += time_until(cluster, before + 9 * tenth, &done).await;
+        slowest = slowest.max(time_until(cluster, before + 9 * tenth, &done).await);
+        assert!(loads[2].take_p99() <= P99_MAX[0], "overwrites are slow");
         latencies.iter_mut().zip(&loads).for_each(|(all, load)| all.extend(load.take_latencies()));
         loads.iter().for_each(Load::stop);
         time_until(cluster, before + bytes, &done).await;
@@ -101,7 +104,7 @@ async fn measure(
         assert!(done() - before <= bytes + tenth / 5, "shards were written twice");
     }
     let during = latencies.map(p99);
-    let rate = (8 * rounds) as f64 * tenth as f64 / took.as_secs_f64();
+    let rate = 8.0 * tenth as f64 / slowest.as_secs_f64();
     Measured { traffic, rate, p99: [0, 1].map(|at| [usual[at], during[at]]) }
 }
 
@@ -221,8 +224,7 @@ fn decommission(traffic: Traffic, workers: Option<NonZero<usize>>) -> Measured {
         fill(cluster, 3 * OBJECTS, OBJECT_BYTES).await;
         let (bytes, usual) = (staged.on_set(0), usual_latencies(cluster, traffic).await);
         set_drive_workers(cluster, workers);
-        let start =
-            async || _ = cluster.store().rebalancer().start_decommission(0..1).await.unwrap();
+        let start = async || cluster.store().rebalancer().start_decommission(0..1).await.unwrap();
         measure(cluster, (traffic, usual), (bytes, 1), start, || staged.on_set(1)).await
     })
 }

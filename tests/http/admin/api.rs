@@ -35,7 +35,7 @@ fn root_may_sign_admin_requests_for_any_region() {
     ] {
         let response = world.send(&get("/minio/admin/v3/info", region).sign(), b"");
         assert!(
-            response.status == 200 && response.text().starts_with(r#"{"of":"Info""#),
+            response.status == 200 && response.text().starts_with(r#"{"mode":"online""#),
             "{region}"
         );
         assert_eq!(response.header("content-type"), "application/json");

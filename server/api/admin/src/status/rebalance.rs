@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::rc::Rc;
+use std::time::Duration;
 
 use basalt_admin_types::pools::{PoolRebalance, RebalanceProgress, RebalanceStatus};
 use basalt_cluster::health::{DriveState, SetState};
@@ -24,6 +25,8 @@ use super::drives::used_bytes;
 use super::pools::sum_without_parity;
 use super::usage::NEVER;
 
+/// A hung drive must not delay the status, or a cancellation that reads it.
+const ESTIMATE_TIMEOUT: Duration = Duration::from_millis(500);
 const NANOS_PER_MS: u64 = 1_000_000;
 const OBSTACLES_NAMED: usize = 4;
 const OFFLINE_DRIVES_NAMED: usize = 8;
@@ -43,7 +46,11 @@ impl RebalanceInputs {
         let read = async |set| {
             let mut totals = RebalanceTotals::read(store, set, &assignment).await?;
             if assignment.decommission_of(set).is_some_and(|it| it.phase == Phase::Draining) {
-                totals.left_bytes = totals.left_or_estimate(store, set).await;
+                totals.left_bytes = store
+                    .runtime()
+                    .timeout(ESTIMATE_TIMEOUT, totals.left_or_estimate(store, set))
+                    .await
+                    .flatten();
             }
             Result::Ok(totals)
         };

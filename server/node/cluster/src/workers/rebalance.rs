@@ -108,12 +108,19 @@ async fn save_totals_forever(
     let mut written = None;
     loop {
         store.runtime().sleep(SAVE_INTERVAL).await;
-        let Some(moved) = Option::clone(&moved.borrow()).filter(|it| Some(it) != written.as_ref())
+        let Some(totals) = Option::clone(&moved.borrow()).filter(|it| Some(it) != written.as_ref())
         else {
             continue;
         };
-        match moved.write(store, set).await {
-            Ok(()) => written = Some(moved),
+        match totals.write(store, set).await {
+            Ok(stored) => {
+                // Another node has moved data while this one was frozen or cut off.
+                if stored.bytes > written.as_ref().map_or(u64::MAX, |it: &RebalanceTotals| it.bytes)
+                {
+                    moved.borrow_mut().iter_mut().for_each(|it| it.may_lack_bytes = true);
+                }
+                written = Some(totals);
+            }
             Err(error) => {
                 tracing::debug!(set = set.0, %error, "rebalancing progress not saved; will retry")
             }
@@ -388,7 +395,9 @@ impl SetRebalancer {
             MoveStart::Begun => return self.open_moves(false).await.map(|()| Activity::Busy),
             MoveStart::CatchingUp => return Ok(Activity::Busy),
             MoveStart::Again => return Ok(Activity::Waiting),
-            MoveStart::AwaitsRoom(_) if followed.has_advanced() => return Ok(Activity::Waiting),
+            MoveStart::AwaitsRoom(_) | MoveStart::AwaitsDrives(_) if followed.has_advanced() => {
+                return Ok(Activity::Waiting);
+            }
             MoveStart::AwaitsRoom(to) => {
                 tracing::info!(
                     from = set.0,
@@ -399,6 +408,11 @@ impl SetRebalancer {
                 return Ok(Activity::Stalled);
             }
             MoveStart::AwaitsDrives(to) => {
+                tracing::info!(
+                    from = set.0,
+                    to = to.0,
+                    "the move is waiting for an offline or healing drive of its destination"
+                );
                 self.obstacle = Some(Obstacle::Drive(to));
                 return Ok(Activity::Stalled);
             }
@@ -540,7 +554,7 @@ impl SetRebalancer {
         let mut forwarded = None;
         if is_leaving && let Some(left) = before.left_or_estimate(&self.store, set).await {
             self.note(|moved| RebalanceTotals { left_bytes: Some(left), ..moved });
-            let here = rebalancer.live_bytes(set).await.filter(|_| before.left_bytes.is_some());
+            let here = rebalancer.live_bytes(set).await.filter(|_| before.is_left_counted);
             forwarded = here.map(|here| left.saturating_sub(here));
         }
         let mut counted = (0, 0);

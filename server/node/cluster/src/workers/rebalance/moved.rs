@@ -38,6 +38,13 @@ pub struct RebalanceTotals {
     /// `bytes`, these are the sizes of versions: small and compressed objects take another amount of space.
     pub left_bytes: Option<u64>,
     pub overflow_bytes: u64,
+    /// Whether a complete pass has counted `left_bytes`. Until then they are an estimate.
+    pub is_left_counted: bool,
+    /// Whether the set still had data of keys that had left it when this count began.
+    pub began_during_move: bool,
+    /// Whether a node may have released data since the last complete pass that `bytes` lacks.
+    #[serde(skip)]
+    pub may_lack_bytes: bool,
     /// When keys or bytes last moved.
     pub advanced_ms: u64,
     /// What holds up some or all of the work, with its remedy.
@@ -53,10 +60,16 @@ impl RebalanceTotals {
     pub async fn read(store: &Store, set: SetIndex, assignment: &Assignment) -> Result<Self> {
         let decommission = latest_decommission(assignment);
         let (sets, began_ms) = (usize::from(store.sets().formed_count()), store.runtime().wall().0);
-        let kept = decode(store.values().get(&name(set)).await?.as_deref());
-        Ok(kept
-            .filter(|kept| (kept.sets, kept.decommission) == (sets, decommission))
-            .unwrap_or(Self { sets, decommission, began_ms, ..Self::default() }))
+        let kept = decode(store.values().get(&name(set)).await?.as_deref()).unwrap_or_default();
+        if (kept.sets, kept.decommission) == (sets, decommission) {
+            return Ok(Self { may_lack_bytes: true, ..kept });
+        }
+        let began_during_move = kept.has_forwarded_keys() && kept.at_rest.is_none();
+        Ok(Self { sets, decommission, began_ms, began_during_move, ..Self::default() })
+    }
+
+    fn has_forwarded_keys(&self) -> bool {
+        self.moved_keys() > 0 || self.began_during_move
     }
 
     pub fn moved_keys(&self) -> u64 {
@@ -74,14 +87,14 @@ impl RebalanceTotals {
     pub async fn left_or_estimate(&self, store: &Store, set: SetIndex) -> Option<u64> {
         match self.left_bytes {
             Some(left) => Some(left),
-            None if self.moved_keys() == 0 => store.rebalancer().live_bytes(set).await,
+            None if !self.has_forwarded_keys() => store.rebalancer().live_bytes(set).await,
             // Only the drives' space shows the data of keys that have left.
             None => store.rebalancer().held_bytes(set).await,
         }
     }
 
     /// Corrects the bytes after a complete `pass`, when the keys on the set have `live_bytes`. What the pass has
-    /// not found of the `forwarded` bytes was released by a node whose count was lost.
+    /// not found of the `forwarded` bytes was deleted by clients, or released by a node whose count was lost.
     #[must_use]
     pub(super) fn recounted(
         self,
@@ -92,7 +105,10 @@ impl RebalanceTotals {
         let remaining = pass.kept_bytes + pass.failed_bytes;
         let found = remaining + pass.bytes + pass.overflow_bytes;
         Self {
-            bytes: self.bytes + forwarded.unwrap_or(0).saturating_sub(found),
+            bytes: self.bytes
+                + forwarded.filter(|_| self.may_lack_bytes).unwrap_or(0).saturating_sub(found),
+            is_left_counted: true,
+            may_lack_bytes: false,
             left_bytes: Some(live_bytes + remaining),
             ..self
         }
@@ -105,21 +121,21 @@ impl RebalanceTotals {
     }
 
     /// Stores the counts, unless another node has stored more progress: that node may never write
-    /// again.
-    pub async fn write(&self, store: &Store, set: SetIndex) -> Result<()> {
+    /// again. Returns the counts that were stored before.
+    pub async fn write(&self, store: &Store, set: SetIndex) -> Result<Self> {
         let before = store.values().get_for_update(&name(set)).await?;
-        let Some(next) = self.replacing(&decode(before.bytes.as_deref()).unwrap_or_default())
-        else {
-            return Ok(());
-        };
-        let next = serde_json::to_vec(&next).expect("numbers and text");
-        store.values().update(before, Some(next.into())).await
+        let kept = decode(before.bytes.as_deref()).unwrap_or_default();
+        if let Some(next) = self.replacing(&kept) {
+            let next = serde_json::to_vec(&next).expect("numbers and text");
+            store.values().update(before, Some(next.into())).await?;
+        }
+        Ok(kept)
     }
 
     /// What to store in place of `kept`, if anything. The count of keys never falls.
     fn replacing(&self, kept: &Self) -> Option<Self> {
         let stage = |it: &Self| (it.sets, it.decommission, it.at_rest);
-        let mut next = self.clone();
+        let mut next = Self { may_lack_bytes: false, ..self.clone() };
         if (kept.sets, kept.decommission) == (self.sets, self.decommission) {
             next.keys_of_open_move += kept.moved_keys().saturating_sub(self.moved_keys());
         }
@@ -137,4 +153,19 @@ fn name(set: SetIndex) -> String {
 
 fn decode(value: Option<&[u8]>) -> Option<RebalanceTotals> {
     serde_json::from_slice(value?).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bytes_that_a_pass_misses_count_as_moved_only_if_a_count_may_be_lost() {
+        let pass = PayloadMoveProgress { bytes: 50, kept_bytes: 10, ..Default::default() };
+        for (may_lack_bytes, bytes) in [(false, 50), (true, 90)] {
+            let totals = RebalanceTotals { bytes: 50, may_lack_bytes, ..Default::default() };
+            let totals = totals.recounted(&pass, Some(100), 200);
+            assert_eq!((totals.bytes, totals.left_bytes), (bytes, Some(210)));
+        }
+    }
 }
