@@ -143,7 +143,7 @@ fn store_of(cluster: &ScriptedCluster, node: usize) -> Store {
 #[ignore = "slow"]
 fn the_total_of_a_move_stays_near_the_stored_bytes_during_an_outage() {
     // The first node runs the move. Small objects take much more space than their size.
-    for (node, objects, bytes) in [(0, OBJECTS, LARGE), (2, 500, 9_000), (0, 500, 5_000)] {
+    for (node, objects, bytes) in [(2, 500, 9_000), (0, OBJECTS, LARGE), (0, 500, 5_000)] {
         during_slow_move_of(
             (objects, bytes),
             Duration::ZERO,
@@ -176,12 +176,14 @@ fn the_total_of_a_move_stays_near_the_stored_bytes_during_an_outage() {
 #[ignore = "slow"]
 fn the_count_of_moved_keys_keeps_those_that_an_earlier_node_has_counted() {
     during_slow_move(Duration::ZERO, async |cluster: &ScriptedCluster, _| {
-        let (ScriptedCluster { world, machine, shared }, store) = (cluster, store_of(cluster, 3));
-        processes::kill(machine, shared, 0, false);
+        let (drive, store) = (&cluster.machine.places[0][0], store_of(cluster, 3));
+        // Without this drive the move stays open, and the second node runs it.
+        drive.unplug();
+        cluster.pass(MINUTE / 2).await;
         // Keys that were purged after their move are missing from the next scan.
         let counted = RebalanceTotals { keys_of_open_move: 500, ..totals_on(&store).await };
         counted.write(&store, SetIndex(0)).await.unwrap();
-        processes::launch(machine, shared, world, 0);
+        drive.plug_in();
 
         let totals = totals_until_the_end(cluster, &store).await;
         let mut counts = Vec::from_iter(totals.iter().map(RebalanceTotals::moved_keys));

@@ -56,11 +56,10 @@ impl AdminApi {
             info.event_targets = Some(names.map(|name| events::arn(&region, name)).collect());
         }
         info.services = Some(services);
-        for kind in Warning::ALL {
-            if let Some(text) = self.store.sets().warnings().summary(kind) {
-                info.warnings.insert(kind.name().to_owned(), text);
-            }
-        }
+        let summary = |kind: Warning| {
+            Some((kind.name().to_owned(), self.store.sets().warnings().summary(kind)?))
+        };
+        info.warnings = Warning::ALL.into_iter().filter_map(summary).collect();
         if let Some(mut locked) = locked
             && locked.count > 0
         {

@@ -108,19 +108,12 @@ async fn save_totals_forever(
     let mut written = None;
     loop {
         store.runtime().sleep(SAVE_INTERVAL).await;
-        let Some(totals) = Option::clone(&moved.borrow()).filter(|it| Some(it) != written.as_ref())
+        let Some(moved) = Option::clone(&moved.borrow()).filter(|it| Some(it) != written.as_ref())
         else {
             continue;
         };
-        match totals.write(store, set).await {
-            Ok(stored) => {
-                // Another node has moved data while this one was frozen or cut off.
-                if stored.bytes > written.as_ref().map_or(u64::MAX, |it: &RebalanceTotals| it.bytes)
-                {
-                    moved.borrow_mut().iter_mut().for_each(|it| it.may_lack_bytes = true);
-                }
-                written = Some(totals);
-            }
+        match moved.write(store, set).await {
+            Ok(()) => written = Some(moved),
             Err(error) => {
                 tracing::debug!(set = set.0, %error, "rebalancing progress not saved; will retry")
             }
@@ -491,6 +484,8 @@ impl SetRebalancer {
         let now = || self.store.runtime().now();
         let rebalancer = self.store.rebalancer();
         Box::pin(rebalancer.note_move_start(one)).await?;
+        let moved_keys = || self.moved.borrow().as_ref().map(RebalanceTotals::moved_keys);
+        let (keys_before, live_before) = (moved_keys(), rebalancer.live_bytes(one.from).await);
         let walked = rebalancer.move_logs(one, |walked| {
             reporter.set_pass_position(walked.keys, report.all);
             let left_ms = report.left_ms(now(), walked.keys);
@@ -515,7 +510,16 @@ impl SetRebalancer {
                 );
             }
         });
-        let walked = walked.await?;
+        let walked = walked.await;
+        if moved_keys() > keys_before
+            && let Some((before, after)) = live_before.zip(rebalancer.live_bytes(one.from).await)
+        {
+            self.note(|moved| RebalanceTotals {
+                forwarded_bytes: moved.forwarded_bytes + before.saturating_sub(after),
+                ..moved
+            });
+        }
+        let walked = walked?;
         reporter.finish_pass();
         let (from, to, keys, failed) = (one.from.0, one.to.0, walked.moving, walked.failed);
         self.note(|moved| RebalanceTotals {
@@ -551,11 +555,9 @@ impl SetRebalancer {
         let (clock, rebalancer) = (self.store.runtime().clone(), self.store.rebalancer());
         let now = || clock.now();
         let is_leaving = self.store.registers().assignment_cache().known().is_leaving(set);
-        let mut forwarded = None;
-        if is_leaving && let Some(left) = before.left_or_estimate(&self.store, set).await {
-            self.note(|moved| RebalanceTotals { left_bytes: Some(left), ..moved });
-            let here = rebalancer.live_bytes(set).await.filter(|_| before.is_left_counted);
-            forwarded = here.map(|here| left.saturating_sub(here));
+        if is_leaving {
+            let left_bytes = before.left_or_estimate(&self.store, set).await;
+            self.note(|moved| RebalanceTotals { left_bytes, ..moved });
         }
         let mut counted = (0, 0);
         let followed = rebalancer.rebalance_payloads(set, |followed| {
@@ -568,6 +570,7 @@ impl SetRebalancer {
             self.note(|moved| RebalanceTotals {
                 bytes: moved.bytes + released,
                 left_bytes: moved.left_bytes.map(|left| left.saturating_sub(released)),
+                forwarded_bytes: moved.forwarded_bytes.saturating_sub(released),
                 lost: before.lost + followed.lost,
                 advanced_ms: if last == counted { moved.advanced_ms } else { self.now_ms() },
                 failed_payloads: moved.failed_payloads.max(followed.failed),
@@ -596,7 +599,7 @@ impl SetRebalancer {
             && followed.is_complete
             && let Some(here) = rebalancer.live_bytes(set).await
         {
-            self.note(|moved| moved.recounted(&followed, forwarded, here));
+            self.note(|moved| moved.recounted(&followed, here));
         }
         self.data_obstacle.clone_from(&followed.obstacle);
         reporter.finish_pass();

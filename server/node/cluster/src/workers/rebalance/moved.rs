@@ -38,13 +38,10 @@ pub struct RebalanceTotals {
     /// `bytes`, these are the sizes of versions: small and compressed objects take another amount of space.
     pub left_bytes: Option<u64>,
     pub overflow_bytes: u64,
-    /// Whether a complete pass has counted `left_bytes`. Until then they are an estimate.
-    pub is_left_counted: bool,
+    /// The part of `left_bytes` whose keys are known to have left.
+    pub forwarded_bytes: u64,
     /// Whether the set still had data of keys that had left it when this count began.
     pub began_during_move: bool,
-    /// Whether a node may have released data since the last complete pass that `bytes` lacks.
-    #[serde(skip)]
-    pub may_lack_bytes: bool,
     /// When keys or bytes last moved.
     pub advanced_ms: u64,
     /// What holds up some or all of the work, with its remedy.
@@ -62,7 +59,7 @@ impl RebalanceTotals {
         let (sets, began_ms) = (usize::from(store.sets().formed_count()), store.runtime().wall().0);
         let kept = decode(store.values().get(&name(set)).await?.as_deref()).unwrap_or_default();
         if (kept.sets, kept.decommission) == (sets, decommission) {
-            return Ok(Self { may_lack_bytes: true, ..kept });
+            return Ok(kept);
         }
         let began_during_move = kept.has_forwarded_keys() && kept.at_rest.is_none();
         Ok(Self { sets, decommission, began_ms, began_during_move, ..Self::default() })
@@ -93,23 +90,16 @@ impl RebalanceTotals {
         }
     }
 
-    /// Corrects the bytes after a complete `pass`, when the keys on the set have `live_bytes`. What the pass has
-    /// not found of the `forwarded` bytes was deleted by clients, or released by a node whose count was lost.
+    /// Corrects the bytes after a complete `pass`, when the keys on the set have `live_bytes`. Forwarded bytes
+    /// that the pass has not found were released by another node, or just before a crash.
     #[must_use]
-    pub(super) fn recounted(
-        self,
-        pass: &PayloadMoveProgress,
-        forwarded: Option<u64>,
-        live_bytes: u64,
-    ) -> Self {
+    pub(super) fn recounted(self, pass: &PayloadMoveProgress, live_bytes: u64) -> Self {
         let remaining = pass.kept_bytes + pass.failed_bytes;
-        let found = remaining + pass.bytes + pass.overflow_bytes;
         Self {
             bytes: self.bytes
-                + forwarded.filter(|_| self.may_lack_bytes).unwrap_or(0).saturating_sub(found),
-            is_left_counted: true,
-            may_lack_bytes: false,
+                + self.forwarded_bytes.saturating_sub(remaining + pass.overflow_bytes),
             left_bytes: Some(live_bytes + remaining),
+            forwarded_bytes: remaining,
             ..self
         }
     }
@@ -121,21 +111,21 @@ impl RebalanceTotals {
     }
 
     /// Stores the counts, unless another node has stored more progress: that node may never write
-    /// again. Returns the counts that were stored before.
-    pub async fn write(&self, store: &Store, set: SetIndex) -> Result<Self> {
+    /// again.
+    pub async fn write(&self, store: &Store, set: SetIndex) -> Result<()> {
         let before = store.values().get_for_update(&name(set)).await?;
         let kept = decode(before.bytes.as_deref()).unwrap_or_default();
         if let Some(next) = self.replacing(&kept) {
             let next = serde_json::to_vec(&next).expect("numbers and text");
             store.values().update(before, Some(next.into())).await?;
         }
-        Ok(kept)
+        Ok(())
     }
 
     /// What to store in place of `kept`, if anything. The count of keys never falls.
     fn replacing(&self, kept: &Self) -> Option<Self> {
         let stage = |it: &Self| (it.sets, it.decommission, it.at_rest);
-        let mut next = Self { may_lack_bytes: false, ..self.clone() };
+        let mut next = self.clone();
         if (kept.sets, kept.decommission) == (self.sets, self.decommission) {
             next.keys_of_open_move += kept.moved_keys().saturating_sub(self.moved_keys());
         }
@@ -160,12 +150,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_that_a_pass_misses_count_as_moved_only_if_a_count_may_be_lost() {
-        let pass = PayloadMoveProgress { bytes: 50, kept_bytes: 10, ..Default::default() };
-        for (may_lack_bytes, bytes) in [(false, 50), (true, 90)] {
-            let totals = RebalanceTotals { bytes: 50, may_lack_bytes, ..Default::default() };
-            let totals = totals.recounted(&pass, Some(100), 200);
-            assert_eq!((totals.bytes, totals.left_bytes), (bytes, Some(210)));
-        }
+    fn missing_bytes_count_as_moved_only_if_their_keys_had_left() {
+        let pass = PayloadMoveProgress { kept_bytes: 10, ..Default::default() };
+        let (left_bytes, forwarded_bytes) = (Some(500), 50);
+        let totals = RebalanceTotals { left_bytes, forwarded_bytes, ..Default::default() };
+        // Clients have deleted 250 of the other bytes.
+        let totals = totals.recounted(&pass, 200);
+        assert_eq!((totals.bytes, totals.left_bytes), (40, Some(210)));
     }
 }
