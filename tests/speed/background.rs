@@ -38,7 +38,7 @@ enum Traffic {
 
 struct Measured {
     traffic: Traffic,
-    /// The rate of the background work in its slowest round, in bytes per second.
+    /// The rate of the background work, in bytes per second.
     rate: f64,
     /// The p99 of PUTs and GETs, before that work and during it.
     p99: [[Duration; 2]; 2],
@@ -88,14 +88,13 @@ async fn measure(
     begin: impl AsyncFn(),
     done: impl Fn() -> u64,
 ) -> Measured {
-    let (tenth, mut slowest, mut latencies) =
-        (bytes / 10, Duration::ZERO, [Vec::new(), Vec::new()]);
+    let (tenth, mut times, mut latencies) = (bytes / 10, Vec::new(), [Vec::new(), Vec::new()]);
     for _ in 0..rounds {
         begin().await;
         let before = done();
         time_until(cluster, before + tenth, &done).await;
         let loads = start_clients(cluster, traffic);
-        slowest = slowest.max(time_until(cluster, before + 9 * tenth, &done).await);
+        times.push(time_until(cluster, before + 9 * tenth, &done).await);
         assert!(loads[2].take_p99() <= P99_MAX[0], "overwrites are slow");
         latencies.iter_mut().zip(&loads).for_each(|(all, load)| all.extend(load.take_latencies()));
         loads.iter().for_each(Load::stop);
@@ -104,7 +103,9 @@ async fn measure(
         assert!(done() - before <= bytes + tenth / 5, "shards were written twice");
     }
     let during = latencies.map(p99);
-    let rate = 8.0 * tenth as f64 / slowest.as_secs_f64();
+    let mean = times.iter().sum::<Duration>() / rounds as u32;
+    assert!(times.iter().all(|took| *took <= mean.mul_f64(1.15)), "one round is slow: {times:?}");
+    let rate = 8.0 * tenth as f64 / mean.as_secs_f64();
     Measured { traffic, rate, p99: [0, 1].map(|at| [usual[at], during[at]]) }
 }
 
