@@ -46,6 +46,7 @@ impl HugePages {
     pub fn new(on_demand: bool) -> io::Result<Self> {
         let switch = on_demand.then(Switch::turn_off).flatten();
         let (commands, received) = mpsc::channel();
+        let with_small_pages = switch.as_ref().map(|_| AllocatorOption::purge_small_ranges());
         let during_start = on_demand.then(AllocatorOption::purge_at_once);
         // Otherwise small allocations would reuse, and so keep, the memory of the key derivation.
         shrinking::release_free_pages();
@@ -55,7 +56,7 @@ impl HugePages {
         let body = move || {
             if let Ok(Command::Begin) = received.recv() {
                 drop(during_start);
-                follow_load(switch.as_ref(), &received);
+                follow_load(switch.as_ref(), with_small_pages, &received);
             }
         };
         let thread = thread::Builder::new().name("page-size".to_owned()).spawn(body)?;
@@ -83,8 +84,11 @@ impl LoadWatch {
     }
 }
 
-fn follow_load(switch: Option<&Switch>, commands: &Receiver<Command>) {
-    let mut with_small_pages = switch.map(|_| AllocatorOption::purge_small_ranges());
+fn follow_load(
+    switch: Option<&Switch>,
+    mut with_small_pages: Option<AllocatorOption>,
+    commands: &Receiver<Command>,
+) {
     shrinking::release_free_pages();
     let mut policy = Policy::default();
     loop {
