@@ -269,13 +269,7 @@ impl Rebalancer {
                 return Ok(MoveStart::NothingLeft);
             }
             let (room, destinations) = (Room::for_source(self, from).await?, seen.destinations());
-            let mut with_room = None;
-            for to in &destinations {
-                if with_room.is_none() && room.has_any(self, *to).await {
-                    with_room = Some(*to);
-                }
-            }
-            let Some(to) = with_room else {
+            let Some(to) = self.choose_destination(&room, from, &destinations).await? else {
                 return Ok(destinations
                     .first()
                     .map_or(MoveStart::Again, |to| MoveStart::AwaitsRoom(*to)));
@@ -316,6 +310,29 @@ impl Rebalancer {
                 MoveStart::Again
             })
         })
+    }
+
+    /// The first of the `destinations` that has room. Otherwise the first that can take the keys while their data
+    /// overflows: one large object can fill a set that has not received all its partitions.
+    async fn choose_destination(
+        &self,
+        room: &Room,
+        from: SetIndex,
+        destinations: &[SetIndex],
+    ) -> Result<Option<SetIndex>> {
+        for &to in destinations {
+            if room.has_any(self, to).await {
+                return Ok(Some(to));
+            }
+        }
+        for &to in destinations.iter().filter(|to| !room.yields_on(**to)) {
+            for other in self.overflow_targets(from, to) {
+                if room.has_any(self, other).await && self.space(to).await?.free > 0 {
+                    return Ok(Some(to));
+                }
+            }
+        }
+        Ok(None)
     }
 
     /// The reason to wait, if any drive of the destination may still have a key from when the partitions were

@@ -137,6 +137,11 @@ impl Room {
         Ok(Self { reshaped: Some(to.clone()), yields_on, ..Self::new() })
     }
 
+    /// Whether another source has priority on `set`.
+    pub(super) fn yields_on(&self, set: SetIndex) -> bool {
+        self.yields_on.contains(&set)
+    }
+
     /// Whether anything may be copied to `set`.
     pub(super) async fn has_any(&self, rebalancer: &Rebalancer, set: SetIndex) -> bool {
         self.limits(rebalancer, set, MEASUREMENT_LIFETIME).await.alone > 0
@@ -222,7 +227,7 @@ impl Room {
             Some(free) if drives.len() >= sets.quorums(set).accept => {
                 let drive_bytes = planned.map_or(reported, |it| it.drive_bytes);
                 let reserve = reserve_bytes(drive_bytes, rebalancer.data_drives(set));
-                Limits::of(free, (drive_bytes, reserve), self.yields_on.contains(&set))
+                Limits::of(free, (drive_bytes, reserve), self.yields_on(set))
                     .less(before.max(running()))
             }
             // The copy fails, and names the drives.

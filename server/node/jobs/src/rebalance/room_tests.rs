@@ -22,17 +22,22 @@ type Version = (Option<VersionName>, Bytes);
 
 /// Moves all keys of the old set, but none of their data.
 async fn move_keys(store: &Store) {
+    store.for_records().rebalancer().start_decommission(0..1).await.unwrap();
+    move_remaining_keys(store).await;
+}
+
+async fn move_remaining_keys(store: &Store) {
     let rebalancer = store.for_records().rebalancer();
-    rebalancer.start_decommission(0..1).await.unwrap();
     loop {
         let seen = store.registers().current_assignment().await.unwrap();
         match seen.moves().first() {
             Some(one) if one.is_open => drop(rebalancer.move_logs(one, drop).await.unwrap()),
             Some(one) => rebalancer.open_move(&seen, one).await.unwrap(),
-            None if rebalancer.begin_move_from(OLD).await.unwrap() == MoveStart::NothingLeft => {
-                return;
-            }
-            None => {}
+            None => match rebalancer.begin_move_from(OLD).await.unwrap() {
+                MoveStart::NothingLeft => return,
+                MoveStart::AwaitsRoom(set) => panic!("the keys wait for room on {set:?}"),
+                _ => {}
+            },
         }
     }
 }
@@ -112,6 +117,26 @@ fn versions_that_exceed_the_room_are_copied_and_released_in_turns() {
             assert_eq!(move_data(&store, &key, &versions).await, (versions.len(), 0));
         });
     }
+}
+
+#[test]
+fn a_full_set_receives_its_keys_if_their_data_can_overflow() {
+    run(1, 3, LENGTH, async |store, _| {
+        let (keys, body) = (Vec::from_iter(keys_on(&store, OLD.0).take(8)), vec![1; 300_000]);
+        for key in &keys {
+            put(&store, key, body.clone().into()).await;
+        }
+        let rebalancer = store.for_records().rebalancer();
+        rebalancer.start_decommission(0..1).await.unwrap();
+        leave_room(&store, 0).await;
+        move_remaining_keys(&store).await;
+
+        assert!(keys.iter().any(|key| store.registers().place(BUCKET, key).set == NEW));
+        assert_eq!(move_data(&store, &keys[0], &[]).await, (0, 0), "forwarding records remain");
+        for key in &keys {
+            assert!(get(&store, key, None).await == body);
+        }
+    });
 }
 
 #[test]

@@ -361,7 +361,7 @@ impl Rebalancer {
     }
 
     /// The sets that may take the data of a leaving `source` while `home` is full.
-    fn overflow_targets(&self, source: SetIndex, home: SetIndex) -> Vec<SetIndex> {
+    pub(super) fn overflow_targets(&self, source: SetIndex, home: SetIndex) -> Vec<SetIndex> {
         let (sets, assignment) =
             (self.store.sets(), self.store.registers().assignment_cache().known());
         // Earlier releases know no overflow records of noncurrent versions.
