@@ -4,7 +4,7 @@
 //! Reconstruction costs CPU time and, under load, slows other reads. A drive is therefore compared
 //! with its peers at the same moment, and *lags* only after falling far behind several times in a
 //! row. Each strike must concern a read that began after the previous strike, so one stall counts
-//! once. A lagging drive still gets a few probe reads that no request waits for, and recovers at
+//! once, unless it lasts. A lagging drive still gets a few probe reads that no request waits for, and recovers at
 //! the first that it serves as fast as its peers.
 //!
 //! Correctness does not depend on this module: a lagging drive is used when the others do not
@@ -65,6 +65,8 @@ struct Reads {
     forgot: Moment,
     strikes: u8,
     struck: Moment,
+    /// The repeated waits since the last reply.
+    repeats: u8,
     has_failed: bool,
 }
 
@@ -107,6 +109,7 @@ impl Lag {
             replied: now,
             took,
             has_failed: false,
+            repeats: 0,
             ..*reads
         };
         if now.since(reads.forgot) >= FORGETTING {
@@ -143,6 +146,29 @@ impl Lag {
             if since >= reads.struck {
                 let strikes = if repute.backed_off.contains(drive) { STRIKES } else { 1 };
                 (reads.strikes, reads.struck) = (reads.strikes.saturating_add(strikes), now);
+            }
+        }
+    }
+
+    /// As [`Self::waited`], for reads that have been awaited in vain before. This gives no further strike, but
+    /// makes a drive lag that stays silent.
+    pub fn waited_again(
+        &mut self,
+        drives: DriveSet,
+        since: Moment,
+        repute: LatencyBaseline,
+        now: Moment,
+    ) {
+        if now.since(since) < self.limit(repute, now) {
+            return;
+        }
+        for drive in drives.iter() {
+            let reads = self.of(drive);
+            if since >= reads.struck {
+                (reads.repeats, reads.struck) = (reads.repeats.saturating_add(1), now);
+            }
+            if reads.repeats >= STRIKES - 1 {
+                reads.strikes = reads.strikes.max(STRIKES);
             }
         }
     }
@@ -264,10 +290,23 @@ mod tests {
     }
 
     #[test]
+    fn two_slow_reads_are_two_strikes_although_each_is_awaited_twice() {
+        let (mut lag, slow) = (Lag::new(4), DriveSet::one(LAST));
+        for sent in [0, 100] {
+            lag.asked(slow, at(sent));
+            lag.waited(slow, at(sent), REPUTE, at(sent + 5));
+            lag.waited_again(slow, at(sent + 5), REPUTE, at(sent + 25));
+            lag.answered(LAST, at(sent), REPUTE, at(sent + 30));
+        }
+        assert_eq!((lag.drives[3].strikes, lag.lagging()), (2, DriveSet::EMPTY));
+    }
+
+    #[test]
     fn a_hung_drive_lags_and_is_rarely_retried() {
         let (mut lag, hung) = (Lag::new(4), DriveSet::one(LAST));
         lag.asked(hung, at(0));
-        (0..3).for_each(|time| lag.waited(hung, at(5 * time), REPUTE, at(5 * time + 5)));
+        lag.waited(hung, at(0), REPUTE, at(5));
+        (1..3).for_each(|time| lag.waited_again(hung, at(5 * time), REPUTE, at(5 * time + 5)));
         assert_eq!((lag.lagging(), lag.failing()), (hung, DriveSet::EMPTY));
         assert!(lag.to_try(at(15)).contains(LAST));
         lag.asked(hung, at(15));

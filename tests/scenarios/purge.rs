@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use basalt_cluster::workers::purge::PAUSE;
 use basalt_engine::request::{Reply, Request};
-use basalt_engine::units::{DriveIndex, Keyspace, SetIndex};
+use basalt_engine::units::{DriveIndex, Incarnation, Key, Keyspace, SetIndex};
 use basalt_sets::error::SourceError;
 use basalt_sets::watermark::Watermark;
 use basalt_store::repair::progress::comparison_key;
@@ -29,7 +29,7 @@ fn hurried() -> Setting {
     Setting { purge_pause: Some(SECOND), ..Setting::default() }
 }
 
-/// Keys, shards and closed buckets of each drive, without the watermarks and the schedule that every set has.
+/// Keys, shards and closed buckets of each drive, without the watermarks and the schedules that every set has.
 async fn counts(story: &ScriptedCluster) -> Vec<(u64, usize, usize)> {
     let mut counts = Vec::new();
     for (_, host) in story.shared.hosts().values() {
@@ -43,7 +43,9 @@ async fn counts(story: &ScriptedCluster) -> Vec<(u64, usize, usize)> {
         let mut fixed = 0;
         let watermarks =
             (0..drive.map().drive_count() as u8).map(|at| Watermark::key(DriveIndex(at)));
-        for key in watermarks.chain([comparison_key()]) {
+        let widening = ["widening/0", "widening/1"]
+            .map(|name| Key::new(Keyspace::System, Incarnation::default(), name.as_bytes()));
+        for key in watermarks.chain([comparison_key()]).chain(widening) {
             let reply = drive.handle(Request::Digest { key, payload: false }).await;
             fixed += u64::from(matches!(reply, Reply::Digest(digest) if !digest.slots.is_empty()));
         }

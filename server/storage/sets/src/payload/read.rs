@@ -496,6 +496,8 @@ impl PayloadReader {
         // On an overloaded set, shards that are only late are replaced if the budget for extra requests allows it.
         let mut is_paid = false;
         let mut insists = false;
+        // The drives that the last wait was for.
+        let mut awaited = DriveSet::EMPTY;
         loop {
             while let Some((drive, reply)) = reading.asked.try_next() {
                 self.take(reading, drive, reply);
@@ -557,7 +559,11 @@ impl PayloadReader {
                     reading.asked.open = DriveSet::EMPTY;
                 }
                 None => {
-                    self.payload_io.sets().note_waited(&reading.asked, since);
+                    match reading.asked.open.is_subset(awaited) {
+                        true => self.payload_io.sets().note_waited_again(&reading.asked, since),
+                        false => self.payload_io.sets().note_waited(&reading.asked, since),
+                    }
+                    awaited = reading.asked.open;
                     let late_after = self.payload_io.sets().late_after(&reading.asked);
                     // One read may be stuck while its drive answers all others.
                     let waited = now.since(began);

@@ -315,6 +315,12 @@ impl ErasureSets {
         self.state.latencies.lag(asked.set).waited(asked.open, since, repute, now);
     }
 
+    /// As [`Self::note_waited`], if it was called for these shards before.
+    pub(crate) fn note_waited_again(&self, asked: &DriveQuery, since: Moment) {
+        let (repute, now) = self.state.latencies.repute(asked.set, asked.work);
+        self.state.latencies.lag(asked.set).waited_again(asked.open, since, repute, now);
+    }
+
     /// Records that the outstanding shards have been awaited for [`HUNG_AFTER`].
     pub(crate) fn note_hung_reads(&self, asked: &DriveQuery) {
         self.state.latencies.lag(asked.set).hung(asked.open);
