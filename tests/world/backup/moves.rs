@@ -311,7 +311,8 @@ impl Original {
 
     async fn back_up(&mut self, mut phases: std::ops::RangeInclusive<Phase>) {
         // The node stops in the middle of this step, and the backup has what that leaves.
-        if self.is_ordered && self.prng.below(4) == 0 {
+        let has_fault = self.is_ordered && self.prng.below(4) == 0;
+        if has_fault {
             self.strike().await;
             // The whole move may take less time than a restart.
             let phase = self.kind.phase(&self.cluster.store(), &self.archive, true).await;
@@ -348,6 +349,12 @@ impl Original {
                 Err(error) => assert!(store.sets().removed() != removed, "{error}"),
             }
         };
+        // The move may also end while the node has yet to notice an unplugged drive.
+        if has_fault
+            && self.kind.phase(&cluster.store(), &self.archive, true).await == Ok(Phase::After)
+        {
+            phases = *phases.start()..=Phase::After;
+        }
         let (machine, archive) = (cluster.machine.clone(), self.archive.clone());
         let is_ordered = self.is_ordered;
         self.backups.push(Taken { phases, machine, is_ordered, copies, archive, moments });

@@ -105,6 +105,7 @@ struct CoreState {
     /// Counts the objects that this core is moving for others.
     moves: OnceCell<Admission>,
     move_budgets: rebalance::budget::MoveBudgets,
+    ample_room: rebalance::room::AmpleRoom,
     status_writes: replication::backlog::StatusWrites,
 }
 

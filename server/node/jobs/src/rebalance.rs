@@ -26,7 +26,7 @@ mod recode_tests;
 mod release;
 pub(crate) mod reshape;
 mod rewrite;
-mod room;
+pub(crate) mod room;
 #[cfg(test)]
 mod room_tests;
 pub(crate) mod space;

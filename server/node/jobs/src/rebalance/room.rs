@@ -17,6 +17,7 @@ use basalt_sets::staging::space::reserve_bytes;
 
 use super::Rebalancer;
 use super::reshape::ReshapeSide;
+use crate::core_state;
 
 /// The part of a drive that copies leave free for clients while they can, as a divisor.
 const MARGIN_DIVISOR: u64 = 16;
@@ -27,6 +28,13 @@ const MEASUREMENT_LIFETIME: Duration = Duration::from_secs(1);
 const RECHECK: Duration = Duration::from_millis(100);
 /// After a copy, the drives may take this long to report the space that its source has freed.
 const RELEASE_TIME: Duration = Duration::from_secs(3);
+
+/// In a reshape, copies wait this long for the space that earlier ones have freed, before they take the clients'.
+const RECLAIM_TIME: Duration = Duration::from_secs(10);
+
+/// When a copy of this core last fitted into [`Limits::ample`] of each set.
+#[derive(Default)]
+pub(crate) struct AmpleRoom(RefCell<BTreeMap<SetIndex, Moment>>);
 
 /// The room for one pass of one source.
 pub(super) struct Room {
@@ -44,6 +52,8 @@ pub(super) struct Room {
 /// In bytes on the fullest drive of a set.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Limits {
+    /// What copies can take while clients still have room beyond their reserve.
+    ample: u64,
     /// For all copies together.
     shared: u64,
     /// For a copy that runs alone.
@@ -85,11 +95,14 @@ impl Limits {
         let (margin, floor) = (drive_bytes / MARGIN_DIVISOR, drive_bytes / FLOOR_DIVISOR);
         let (margin, floor) = if yields { (2 * margin, reserve / 2) } else { (margin, floor) };
         let alone = free.saturating_sub(floor);
-        Self { shared: free.saturating_sub(margin).max(alone.min(reserve / 2)), alone }
+        let ample = free.saturating_sub(margin.max(reserve + drive_bytes / MARGIN_DIVISOR / 2));
+        Self { ample, shared: free.saturating_sub(margin).max(alone.min(reserve / 2)), alone }
     }
 
     fn less(self, bytes: u64) -> Self {
-        Self { shared: self.shared.saturating_sub(bytes), alone: self.alone.saturating_sub(bytes) }
+        let [ample, shared, alone] =
+            [self.ample, self.shared, self.alone].map(|it| it.saturating_sub(bytes));
+        Self { ample, shared, alone }
     }
 }
 
@@ -177,9 +190,22 @@ impl Room {
         let (least, mut lifetime) = (least.div_ceil(data).max(1), MEASUREMENT_LIFETIME);
         loop {
             let limits = self.limits(rebalancer, set, lifetime).await;
+            let mut shared = limits.shared;
+            if self.reshaped.is_some() {
+                let ample_at = &core_state(&rebalancer.store).ample_room.0;
+                let last = ample_at.borrow().get(&set).copied();
+                if least <= limits.ample {
+                    ample_at.borrow_mut().insert(set, clock.now());
+                    shared = limits.ample;
+                } else if last.is_some_and(|at| clock.now().since(at) < RECLAIM_TIME) {
+                    clock.sleep(RECHECK).await;
+                    lifetime = RECHECK;
+                    continue;
+                }
+            }
             let is_alone = self.copies.running.borrow().values().all(|bytes| *bytes == 0);
-            if least <= limits.shared || is_alone && least <= limits.alone {
-                let shard = most.div_ceil(data).min(limits.shared).max(least);
+            if least <= shared || is_alone && least <= limits.alone {
+                let shard = most.div_ceil(data).min(shared).max(least);
                 self.sets.borrow_mut().entry(set).and_modify(|it| it.limits = limits.less(shard));
                 *self.copies.running.borrow_mut().entry(set).or_default() += shard;
                 self.refused.borrow_mut().retain(|of, refused| *of != set || *refused > shard);
@@ -205,7 +231,7 @@ impl Room {
     async fn limits(&self, rebalancer: &Rebalancer, set: SetIndex, lifetime: Duration) -> Limits {
         let (sets, clock) = (rebalancer.store.sets(), rebalancer.store.runtime());
         if self.is_unlimited {
-            return Limits { shared: u64::MAX, alone: u64::MAX };
+            return Limits { ample: u64::MAX, shared: u64::MAX, alone: u64::MAX };
         }
         let began = clock.now();
         let current =
@@ -231,7 +257,7 @@ impl Room {
                     .less(before.max(running()))
             }
             // The copy fails, and names the drives.
-            _ => Limits { shared: 0, alone: u64::MAX },
+            _ => Limits { ample: 0, shared: 0, alone: u64::MAX },
         };
         self.sets.borrow_mut().insert(set, Measurement { at: clock.now(), limits });
         limits
@@ -245,7 +271,7 @@ mod tests {
     #[test]
     fn copies_leave_the_margin_to_clients_and_take_the_reserve_in_small_steps() {
         let limits = |free, yields| {
-            let Limits { shared, alone } = Limits::of(free, (1280, 40), yields);
+            let Limits { shared, alone, .. } = Limits::of(free, (1280, 40), yields);
             (shared, alone)
         };
         assert_eq!(
@@ -253,5 +279,13 @@ mod tests {
             [(420, 490), (20, 80), (20, 30), (15, 15), (0, 0)]
         );
         assert_eq!(limits(20, true), (0, 0));
+    }
+
+    #[test]
+    fn ample_room_ends_above_the_reserve_of_a_small_drive() {
+        assert_eq!(
+            [40, 128].map(|reserve| Limits::of(500, (1280, reserve), false).ample),
+            [420, 332]
+        );
     }
 }
