@@ -65,8 +65,9 @@ struct Reads {
     forgot: Moment,
     strikes: u8,
     struck: Moment,
-    /// The repeated waits since the last reply.
+    /// The repeated waits since the last reply, and the end of the latest.
     repeats: u8,
+    repeated: Moment,
     has_failed: bool,
 }
 
@@ -164,8 +165,8 @@ impl Lag {
         }
         for drive in drives.iter() {
             let reads = self.of(drive);
-            if since >= reads.struck {
-                (reads.repeats, reads.struck) = (reads.repeats.saturating_add(1), now);
+            if since >= reads.struck.max(reads.repeated) {
+                (reads.repeats, reads.repeated) = (reads.repeats.saturating_add(1), now);
             }
             if reads.repeats >= STRIKES - 1 {
                 reads.strikes = reads.strikes.max(STRIKES);

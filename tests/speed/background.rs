@@ -104,7 +104,7 @@ async fn measure(
     }
     let during = latencies.map(p99);
     let mean = times.iter().sum::<Duration>() / rounds as u32;
-    assert!(times.iter().all(|took| *took <= mean.mul_f64(1.15)), "one round is slow: {times:?}");
+    assert!(times.iter().all(|took| *took <= mean.mul_f64(1.1)), "one round is slow: {times:?}");
     let rate = 8.0 * tenth as f64 / mean.as_secs_f64();
     Measured { traffic, rate, p99: [0, 1].map(|at| [usual[at], during[at]]) }
 }

@@ -333,6 +333,12 @@ impl Original {
             let taken = async {
                 let (backup, snapshots) = Backup::begin(&store).await?;
                 let moments = self.clients.states_since(acknowledged);
+                // The move may also end while the node has yet to notice an unplugged drive.
+                if has_fault
+                    && self.kind.phase(&store, &self.archive, true).await == Ok(Phase::After)
+                {
+                    phases = *phases.start()..=Phase::After;
+                }
                 let copies = snapshots.iter().map(|snapshot| {
                     let (backup, mut prng) = (&backup, self.prng.fork());
                     async move {
@@ -349,12 +355,6 @@ impl Original {
                 Err(error) => assert!(store.sets().removed() != removed, "{error}"),
             }
         };
-        // The move may also end while the node has yet to notice an unplugged drive.
-        if has_fault
-            && self.kind.phase(&cluster.store(), &self.archive, true).await == Ok(Phase::After)
-        {
-            phases = *phases.start()..=Phase::After;
-        }
         let (machine, archive) = (cluster.machine.clone(), self.archive.clone());
         let is_ordered = self.is_ordered;
         self.backups.push(Taken { phases, machine, is_ordered, copies, archive, moments });

@@ -23,7 +23,7 @@ use super::Rebalancer;
 use super::budget::Job;
 use super::obstacle::Obstacle;
 use super::room::Room;
-use super::space::{partitions_per_move, shares};
+use super::space::{partitions_of_keys_that_fit, partitions_per_move, shares};
 use crate::Jobs;
 
 /// A set without partitions keeps each generation this many times as long as the change took, so that writes of
@@ -269,7 +269,9 @@ impl Rebalancer {
                 return Ok(MoveStart::NothingLeft);
             }
             let (room, destinations) = (Room::for_source(self, from).await?, seen.destinations());
-            let Some(to) = self.choose_destination(&room, from, &destinations).await? else {
+            let Some((to, fitting)) =
+                self.choose_destination(&room, &seen, from, &destinations).await?
+            else {
                 return Ok(destinations
                     .first()
                     .map_or(MoveStart::Again, |to| MoveStart::AwaitsRoom(*to)));
@@ -281,7 +283,9 @@ impl Rebalancer {
                 source.used + self.space(to).await?.used,
                 counts[usize::from(from.0)] + counts[usize::from(to.0)],
             );
-            let Some(one) = seen.move_between(from, to, most) else { return Ok(MoveStart::Again) };
+            let Some(one) = seen.move_between(from, to, most.min(fitting)) else {
+                return Ok(MoveStart::Again);
+            };
             for set in [from, one.to] {
                 self.store.membership().count_quorum(set).await;
             }
@@ -312,23 +316,31 @@ impl Rebalancer {
         })
     }
 
-    /// The first of the `destinations` that has room. Otherwise the first that can take the keys while their data
-    /// overflows: one large object can fill a set that has not received all its partitions.
+    /// The first of the `destinations` that has room, and the most partitions that it can take. Without room, a set
+    /// takes keys while their data overflows: one large object can fill it before it has all its partitions.
     async fn choose_destination(
         &self,
         room: &Room,
+        seen: &Assignment,
         from: SetIndex,
         destinations: &[SetIndex],
-    ) -> Result<Option<SetIndex>> {
+    ) -> Result<Option<(SetIndex, u16)>> {
         for &to in destinations {
             if room.has_any(self, to).await {
-                return Ok(Some(to));
+                return Ok(Some((to, u16::MAX)));
             }
         }
         for &to in destinations.iter().filter(|to| !room.yields_on(**to)) {
+            let mut can_overflow = false;
             for other in self.overflow_targets(from, to) {
-                if room.has_any(self, other).await && self.space(to).await?.free > 0 {
-                    return Ok(Some(to));
+                can_overflow |= self.space(other).await.is_ok() && room.has_any(self, other).await;
+            }
+            if can_overflow {
+                let free = self.space(to).await?.free / self.data_drives(to);
+                let (keys, partitions) =
+                    (self.keys_on(from).await, seen.counts()[usize::from(from.0)]);
+                if let fitting @ 1.. = partitions_of_keys_that_fit(free, keys, partitions) {
+                    return Ok(Some((to, fitting)));
                 }
             }
         }

@@ -188,8 +188,10 @@ impl Room {
     ) -> Option<Grant> {
         let (data, clock) = (rebalancer.data_drives(set), rebalancer.store.runtime());
         let (least, mut lifetime) = (least.div_ceil(data).max(1), MEASUREMENT_LIFETIME);
+        let began = clock.now();
         loop {
             let limits = self.limits(rebalancer, set, lifetime).await;
+            let was_refused = || self.refused.borrow().get(&set).is_some_and(|it| *it <= least);
             let mut shared = limits.shared;
             if self.reshaped.is_some() {
                 let ample_at = &core_state(&rebalancer.store).ample_room.0;
@@ -197,7 +199,9 @@ impl Room {
                 if least <= limits.ample {
                     ample_at.borrow_mut().insert(set, clock.now());
                     shared = limits.ample;
-                } else if last.is_some_and(|at| clock.now().since(at) < RECLAIM_TIME) {
+                } else if last.is_some_and(|at| clock.now().since(at.min(began)) < RECLAIM_TIME)
+                    && !was_refused()
+                {
                     clock.sleep(RECHECK).await;
                     lifetime = RECHECK;
                     continue;
@@ -213,9 +217,7 @@ impl Room {
                 return Some(Grant { bytes: shard * data, taken: (set, shard), copies, clock });
             }
             let is_recent = |ended: Moment| clock.now().since(ended) < RELEASE_TIME;
-            if is_alone && !self.copies.last_ended.get().is_some_and(is_recent)
-                || self.refused.borrow().get(&set).is_some_and(|refused| *refused <= least)
-            {
+            if is_alone && !self.copies.last_ended.get().is_some_and(is_recent) || was_refused() {
                 self.refused
                     .borrow_mut()
                     .entry(set)

@@ -1,5 +1,6 @@
 //! The space of erasure sets, which decides their shares and whether a pool can be decommissioned.
 
+use basalt_engine::record::COPY_BYTES_MAX;
 use basalt_engine::request::DriveStatus;
 use basalt_engine::units::SetIndex;
 use basalt_sets::api::StorageClass;
@@ -39,6 +40,13 @@ pub fn stored_bytes<'a>(
     let mut bytes = Vec::from_iter(drives.into_iter().map(|drive| drive.payload_bytes));
     bytes.sort_unstable();
     Some(bytes.get(bytes.len() / 2)? * data_drives)
+}
+
+/// How many of `partitions` with so many `keys` fit into the `free` bytes of a drive without their data. Each key
+/// may be a small object, which cannot overflow.
+pub(super) fn partitions_of_keys_that_fit(free: u64, keys: u64, partitions: u16) -> u16 {
+    let fitting = (free / (KEY_BYTES + COPY_BYTES_MAX)).min(keys.max(1));
+    (fitting * u64::from(partitions) / keys.max(1)) as u16
 }
 
 pub(super) fn share(capacity: u64) -> u32 {
