@@ -5,6 +5,7 @@
 //! for. It must have each client's keys as of one moment: at once, and again when its workers have
 //! finished the move and their sweeps.
 
+use std::num::NonZero;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -193,8 +194,8 @@ impl Original {
         }
     }
 
-    /// The first backup after the order is from within the move, unless that ends during a fault. The others aim at
-    /// later steps, which may be over before the previous backup is.
+    /// The first backup after the order is from within the move, unless that ends during a fault or the copy.
+    /// The others aim at later steps, which may be over before the previous backup is.
     async fn move_and_back_up(&mut self) {
         let kind = self.kind;
         self.back_up(Phase::Before..=Phase::Before).await;
@@ -202,6 +203,8 @@ impl Original {
         self.next_strike = self.soon();
         match kind {
             Move::Rebalance | Move::Decommission | Move::Reshape => {
+                // At full speed the move would often end before the copy of the drives does.
+                self.set_drive_workers(NonZero::new(1));
                 self.wait(POLL_INTERVAL, async |store| kind.moves_keys(store).await).await;
                 self.cluster.pass(self.prng.duration(Duration::ZERO..SECOND / 20)).await;
             }
@@ -209,6 +212,7 @@ impl Original {
             Move::Widening | Move::Parity => self.await_copy(3).await,
         }
         self.back_up(Phase::During..=Phase::During).await;
+        self.set_drive_workers(None);
         if kind == Move::Overflow {
             self.full.clear();
             self.cluster.pass(OVERFLOW_STAYS).await;
@@ -227,6 +231,12 @@ impl Original {
         self.wait(SECOND, is_over).await;
         self.back_up(Phase::After..=Phase::After).await;
         self.clients.stop(&self.cluster).await;
+    }
+
+    fn set_drive_workers(&self, workers: Option<NonZero<usize>>) {
+        for store in self.cluster.shared.serving().iter().flat_map(|node| &node.stores) {
+            store.payload_io().set_drive_workers(workers);
+        }
     }
 
     async fn order_move(&mut self) {
@@ -352,7 +362,11 @@ impl Original {
             match taken.await {
                 Ok(taken) => break taken,
                 // Only the removal of a pool may fail a backup.
-                Err(error) => assert!(store.sets().removed() != removed, "{error}"),
+                Err(error) => {
+                    assert!(store.sets().removed() != removed, "{error}");
+                    tracing::info!(?phases, "the backup is repeated without the removed pool");
+                    phases = *phases.start()..=Phase::After;
+                }
             }
         };
         let (machine, archive) = (cluster.machine.clone(), self.archive.clone());
