@@ -255,6 +255,13 @@ impl Remote {
         Ok((status, error_of(status, &body).0.code().to_owned()))
     }
 
+    /// Whether the server names itself Basalt. A proxy may hide that.
+    pub(crate) fn is_basalt(&self) -> bool {
+        let mut client = self.client(&self.route(&admin::call("GET", "info")));
+        let answer = client.probe("/minio/health/live");
+        answer.is_ok_and(|answer| answer.header("server") == Some("Basalt"))
+    }
+
     /// A client for the bucket of `call`, whether the host names that bucket, and the URL of the host.
     pub(crate) fn signer(&self, call: &Call<'_>) -> (Client, bool, String) {
         let route = self.route(call);

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::users::Named;
 use crate::error::{Context, Error, Result, unless};
 use crate::input::read_policy_text;
-use crate::output::without_empty;
+use crate::output::{note, without_empty};
 use crate::remote::{Remote, admin};
 use crate::session::Session;
 
@@ -81,7 +81,7 @@ impl Command {
                     created.context(|| format!("cannot create the policy `{name}` from {file}"))?;
                 let response: Value = serde_json::from_slice(&created.body).unwrap_or_default();
                 if let Some(warning) = response["warning"].as_str() {
-                    session.output.warn(&Error::new(warning, ""));
+                    note(&format!("warning: {warning}"));
                 }
                 print(&name, format!("Created policy `{name}` successfully."));
             }

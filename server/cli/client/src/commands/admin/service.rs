@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use basalt_admin_types::info::ServerInfo;
+use basalt_admin_types::info::{Server, ServerInfo};
 use basalt_admin_types::read;
-use basalt_admin_types::service::ServiceResult;
+use basalt_admin_types::service::{NodeResult, ServiceResult};
 use clap::{Args, Subcommand};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::error::{Context, Error, Result};
 use crate::output::note;
@@ -50,10 +50,17 @@ impl Command {
             Self::Freeze(target) => ("freeze", "Froze", target),
             Self::Unfreeze(target) => ("unfreeze", "Unfroze", target),
         };
-        let (remote, began) = (session.remote(&alias)?, Instant::now());
+        let remote = session.remote(&alias)?;
         let call = admin::call("POST", "service").query("action", action).query("type", 2);
         let failed = || format!("cannot {action} `{alias}`");
-        let result = remote.json(&call.query("dry-run", dry_run)).context(failed)?;
+        let before = (action == "restart" && !dry_run).then(|| servers(&remote).ok()).flatten();
+        let began = Instant::now();
+        // Releases of MinIO from 2023 ignore `dry-run`, and would restart or stop.
+        let result = match dry_run && !remote.is_basalt() {
+            true => check_nodes(&remote, action),
+            false => remote.json(&call.query("dry-run", dry_run)),
+        };
+        let result = result.context(failed)?;
         let mut nodes = BTreeSet::new();
         for node in read::<ServiceResult>(&result).results {
             match (node.host, node.err.as_deref().unwrap_or_default()) {
@@ -62,7 +69,8 @@ impl Command {
             }
         }
         if action == "restart" && !dry_run {
-            await_restart(session, &remote, nodes, began).context(failed)?;
+            await_restart(session, &remote, nodes, (began, &before.unwrap_or_default()))
+                .context(failed)?;
         }
         let text = if dry_run {
             format!("`{alias}` is ready to {action}.")
@@ -75,12 +83,37 @@ impl Command {
     }
 }
 
-/// Waits until each of `nodes` serves, with an uptime that began after `began`.
+fn servers(remote: &Remote) -> Result<Vec<Server>> {
+    let answer = remote.send_once(&admin::call("GET", "info").timeout(POLL_TIMEOUT))?;
+    let info = serde_json::from_slice(&answer.body).map_err(Error::unexpected)?;
+    Ok(read::<ServerInfo>(&info).servers)
+}
+
+/// The result of a dry run, from the states of the nodes.
+fn check_nodes(remote: &Remote, action: &str) -> Result<Value> {
+    let results = servers(remote)?.into_iter().map(|server| NodeResult {
+        err: (server.state != "online").then(|| format!("the node is {}", server.state)),
+        host: server.endpoint,
+    });
+    Ok(json!(ServiceResult {
+        action: action.to_owned(),
+        dry_run: true,
+        results: results.collect()
+    }))
+}
+
+/// Whether a node has restarted in the last `seconds`, if it had the uptime `before` then. MinIO rounds its uptime,
+/// so after a quick restart that is never below `seconds`.
+fn has_restarted(uptime: u64, seconds: u64, before: Option<u64>) -> bool {
+    uptime < seconds || before.is_some_and(|before| uptime + 1 < before + seconds)
+}
+
+/// Waits until each of `nodes` serves, and has restarted since it `began` in the state `before`.
 fn await_restart(
     session: &Session,
     remote: &Remote,
     mut nodes: BTreeSet<String>,
-    began: Instant,
+    (began, before): (Instant, &[Server]),
 ) -> Result<()> {
     let (all, mut last_progress) = (nodes.len(), Instant::now());
     while !nodes.is_empty() {
@@ -101,7 +134,11 @@ fn await_restart(
         };
         for server in read::<ServerInfo>(&info).servers {
             let (name, uptime) = (server.endpoint, server.uptime.unwrap_or(0));
-            if server.state == "online" && uptime < seconds && nodes.remove(&name) {
+            let before = before.iter().find(|it| it.endpoint == name).and_then(|it| it.uptime);
+            if server.state == "online"
+                && has_restarted(uptime, seconds, before)
+                && nodes.remove(&name)
+            {
                 last_progress = Instant::now();
                 if all > 1 && !session.output.is_json {
                     note(&format!("{name} has restarted ({} of {all})", all - nodes.len()));
@@ -110,4 +147,16 @@ fn await_restart(
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::has_restarted;
+
+    #[test]
+    fn a_quick_restart_is_noticed_although_the_uptime_is_rounded() {
+        assert!(has_restarted(3, 3, Some(500)));
+        assert!(![502, 503, 504].iter().any(|uptime| has_restarted(*uptime, 3, Some(500))));
+        assert!(has_restarted(2, 3, None) && !has_restarted(3, 3, None));
+    }
 }
