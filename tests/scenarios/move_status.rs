@@ -28,6 +28,25 @@ async fn totals_on(store: &Store) -> RebalanceTotals {
     RebalanceTotals::read(store, SetIndex(0), &assignment).await.unwrap()
 }
 
+fn slow_drives() -> Setting {
+    let slow = Duration::from_millis(100)..Duration::from_millis(110);
+    Setting {
+        nodes: 4,
+        frames: true,
+        growth: Growth { sets: 1, after: Duration::ZERO },
+        segments: 1000,
+        latency: Latency { flush: slow, slow_ppm: 0, ..Latency::default() },
+        first_level: FeatureLevel::NEWEST,
+        ..Setting::default()
+    }
+}
+
+fn use_one_worker(cluster: &ScriptedCluster) {
+    for store in cluster.shared.serving().iter().flat_map(|node| &node.stores) {
+        store.payload_io().set_drive_workers(NonZero::new(1));
+    }
+}
+
 /// Runs `story` at `delay` into a decommission that copies one object at a time to slow drives.
 fn during_slow_move(delay: Duration, story: impl AsyncFnOnce(&ScriptedCluster, Store) + 'static) {
     during_slow_move_of((OBJECTS, LARGE), delay, story);
@@ -38,17 +57,7 @@ fn during_slow_move_of(
     delay: Duration,
     story: impl AsyncFnOnce(&ScriptedCluster, Store) + 'static,
 ) {
-    let slow = Duration::from_millis(100)..Duration::from_millis(110);
-    let setting = Setting {
-        nodes: 4,
-        frames: true,
-        growth: Growth { sets: 1, after: Duration::ZERO },
-        segments: 1000,
-        latency: Latency { flush: slow, slow_ppm: 0, ..Latency::default() },
-        first_level: FeatureLevel::NEWEST,
-        ..Setting::default()
-    };
-    tell(1, setting, async move |cluster: &ScriptedCluster| {
+    tell(1, slow_drives(), async move |cluster: &ScriptedCluster| {
         cluster.restart().await;
         cluster.pass(MINUTE).await;
         let store = cluster.store();
@@ -56,9 +65,7 @@ fn during_slow_move_of(
         for key in (0..).map(|it: u32| it.to_string()).filter(is_on_first).take(objects) {
             cluster.put(&key, bytes).await.unwrap();
         }
-        for store in cluster.shared.serving().iter().flat_map(|node| &node.stores) {
-            store.payload_io().set_drive_workers(NonZero::new(1));
-        }
+        use_one_worker(cluster);
         store.rebalancer().start_decommission(0..1).await.unwrap();
         cluster.pass(delay).await;
         story(cluster, store).await;
@@ -170,6 +177,33 @@ fn the_total_of_a_move_stays_near_the_stored_bytes_during_an_outage() {
             },
         );
     }
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_total_of_a_decommission_includes_the_data_of_an_unfinished_rebalance() {
+    let (objects, bytes) = (400, 9_000);
+    let setting = Setting { growth: Growth { sets: 1, after: MINUTE / 4 }, ..slow_drives() };
+    tell(1, setting, async move |cluster: &ScriptedCluster| {
+        for key in 0..objects {
+            cluster.put(&key.to_string(), bytes).await.unwrap();
+        }
+        cluster.restart().await;
+        use_one_worker(cluster);
+        let store = cluster.store();
+        while totals_on(&store).await.keys_of_open_move == 0 {
+            cluster.pass(SECOND / 2).await;
+        }
+        store.rebalancer().start_decommission(0..1).await.unwrap();
+
+        let first = totals_on(&store).await.left_or_estimate(&store, SetIndex(0)).await;
+        assert_eq!(first, Some((objects * bytes) as u64));
+        for totals in totals_until_the_end(cluster, &store).await {
+            let share =
+                (totals.bytes + totals.left_bytes.unwrap()) as f64 / (objects * bytes) as f64;
+            assert!((0.95..1.05).contains(&share), "{totals:?}");
+        }
+    });
 }
 
 #[test]

@@ -65,7 +65,7 @@ fn add_progress(info: &mut DecommissionInfo, decommission: &Decommission, moves:
         info.total_size = decommission.capacity_bytes;
         info.current_size = decommission.capacity_bytes;
     } else {
-        if decommission.phase == Phase::Draining {
+        if matches!(decommission.phase, Phase::Draining | Phase::Closing) {
             let left = totals().map(|set| Some(set.left_bytes? + set.overflow_bytes));
             info.bytes_left = left.sum::<Option<u64>>().or(info.bytes_left);
         }

@@ -288,7 +288,12 @@ impl SetRebalancer {
         let counted = self.moved.borrow().as_ref().map(|moved| moved.decommission);
         if counted != Some(latest_decommission(&assignment)) {
             let totals = RebalanceTotals::read(&self.store, set, &assignment).await;
-            self.moved.replace(totals.ok());
+            // The stored count may lack the end of the last scan.
+            let totals = totals.ok().map(|totals| match self.moved.take() {
+                Some(earlier) => totals.following(&earlier),
+                None => totals,
+            });
+            self.moved.replace(totals);
         }
         if self.at_rest == Some(assignment.number) {
             self.rest(assignment.number);
@@ -486,6 +491,12 @@ impl SetRebalancer {
         Box::pin(rebalancer.note_move_start(one)).await?;
         let moved_keys = || self.moved.borrow().as_ref().map(RebalanceTotals::moved_keys);
         let (keys_before, live_before) = (moved_keys(), rebalancer.live_bytes(one.from).await);
+        self.note(|moved| match live_before.filter(|_| moved.keys_of_open_move == 0) {
+            Some(live) => {
+                RebalanceTotals { left_bytes: Some(live + moved.forwarded_bytes), ..moved }
+            }
+            None => moved,
+        });
         let walked = rebalancer.move_logs(one, |walked| {
             reporter.set_pass_position(walked.keys, report.all);
             let left_ms = report.left_ms(now(), walked.keys);
@@ -595,8 +606,7 @@ impl SetRebalancer {
             failed_bytes: followed.failed_bytes,
             ..moved
         });
-        if is_leaving
-            && followed.is_complete
+        if followed.is_complete
             && let Some(here) = rebalancer.live_bytes(set).await
         {
             self.note(|moved| moved.recounted(&followed, here));

@@ -34,14 +34,12 @@ pub struct RebalanceTotals {
     pub failed_bytes: u64,
     /// Versions that have moved as lost.
     pub lost: u64,
-    /// The bytes that a leaving set has yet to release, behind its keys and behind its overflow records. Like
+    /// The bytes that the set would release if it left, behind its keys and behind its overflow records. Like
     /// `bytes`, these are the sizes of versions: small and compressed objects take another amount of space.
     pub left_bytes: Option<u64>,
     pub overflow_bytes: u64,
     /// The part of `left_bytes` whose keys are known to have left.
     pub forwarded_bytes: u64,
-    /// Whether the set still had data of keys that had left it when this count began.
-    pub began_during_move: bool,
     /// When keys or bytes last moved.
     pub advanced_ms: u64,
     /// What holds up some or all of the work, with its remedy.
@@ -61,12 +59,17 @@ impl RebalanceTotals {
         if (kept.sets, kept.decommission) == (sets, decommission) {
             return Ok(kept);
         }
-        let began_during_move = kept.has_forwarded_keys() && kept.at_rest.is_none();
-        Ok(Self { sets, decommission, began_ms, began_during_move, ..Self::default() })
+        Ok(Self { sets, decommission, began_ms, ..Self::default() }.following(&kept))
     }
 
-    fn has_forwarded_keys(&self) -> bool {
-        self.moved_keys() > 0 || self.began_during_move
+    /// Takes over the bytes that are left from the `earlier` count, if that has ended during a move.
+    #[must_use]
+    pub(super) fn following(self, earlier: &Self) -> Self {
+        let Self { left_bytes, forwarded_bytes, keys_of_open_move, .. } = *earlier;
+        match forwarded_bytes > 0 || keys_of_open_move > 0 {
+            true => Self { left_bytes, forwarded_bytes, ..self },
+            false => self,
+        }
     }
 
     pub fn moved_keys(&self) -> u64 {
@@ -84,8 +87,8 @@ impl RebalanceTotals {
     pub async fn left_or_estimate(&self, store: &Store, set: SetIndex) -> Option<u64> {
         match self.left_bytes {
             Some(left) => Some(left),
-            None if !self.has_forwarded_keys() => store.rebalancer().live_bytes(set).await,
-            // Only the drives' space shows the data of keys that have left.
+            None if self.moved_keys() == 0 => store.rebalancer().live_bytes(set).await,
+            // An earlier release has moved these keys, and only the drives' space shows their data.
             None => store.rebalancer().held_bytes(set).await,
         }
     }
