@@ -392,9 +392,13 @@ fn unreadable(what: &str, error: &serde_json::Error) -> AdminError {
 
 /// Whether a policy or a group may have this name.
 pub(crate) fn check_name(name: &str) -> Result<(), AdminError> {
+    const BYTES_MAX: usize = 256;
+    if !(1..=BYTES_MAX).contains(&name.len()) {
+        let message = format!("Policy and group names must have 1 to {BYTES_MAX} bytes.");
+        return Err(AdminError { reason: Reason::NameInvalid, message: message.into() });
+    }
     let is_plain = |one: char| !one.is_control() && !matches!(one, ',' | '/');
-    let is_good = !name.is_empty() && name.len() <= 256 && name.trim() == name;
-    match is_good && name.chars().all(is_plain) {
+    match name.trim() == name && name.chars().all(is_plain) {
         true => Ok(()),
         false => Err(Reason::NameInvalid.into()),
     }
@@ -475,5 +479,6 @@ mod tests {
         for name in ["", " a", "a ", "a,b", "a/b", "a\nb", &"a".repeat(257)] {
             assert!(check_name(name).is_err(), "{name}");
         }
+        assert!(check_name(&"a".repeat(257)).unwrap_err().message.contains("1 to 256 bytes"));
     }
 }

@@ -10,7 +10,9 @@ use super::target::{Query, Target};
 use super::{extensions, replication};
 use crate::error::{Code, S3Error};
 use crate::protocol::headers::HeaderLookup;
-use unsupported::{check_part, check_version, refuse_unknown_subresource, refuse_zip_extract};
+use unsupported::{
+    check_part, check_spelling, check_version, refuse_unknown_subresource, refuse_zip_extract,
+};
 
 pub(crate) use unsupported::refuse_headers;
 
@@ -270,6 +272,7 @@ impl Operation {
                     if !(is_replication && replication::names_version(operation)) {
                         check_version(operation, &target.query)?;
                     }
+                    check_spelling(method, &target.query)?;
                     check_part(operation, &target.query)?;
                 }
                 operation
@@ -516,6 +519,7 @@ mod tests {
             ("GET", "/b/k?part&uploadId=u&partNumber=1"),
             ("HEAD", "/b/k?annotation="),
             ("PUT", "/b/k?annotation=x"),
+            ("DELETE", "/b/k?annotationName=a"),
             ("GET", "/b/k?abac"),
             ("GET", "/b?abac"),
             ("GET", "/b/k?events=a&events=b"),
@@ -535,8 +539,15 @@ mod tests {
         assert_eq!(of("PUT", "/b/k?versionId=null"), Err(Code::InvalidArgument));
         assert_eq!(of("DELETE", "/b/k?uploadId=u&tagging"), Err(Code::InvalidArgument));
         assert_eq!(of("DELETE", "/b?versionId=null"), Err(Code::InvalidArgument));
-        for method in ["PUT", "DELETE"] {
-            assert_eq!(of(method, "/b/k?partNumber=1"), Err(Code::InvalidArgument));
+        for (method, raw) in [
+            ("PUT", "/b/k?partNumber=1"),
+            ("DELETE", "/b/k?partNumber=1"),
+            ("GET", "/b/k?uploadId=u&partNumber=1"),
+            ("DELETE", "/b/k?uploadId=u&partNumber=1"),
+            ("PUT", "/b/k?uploadid=u&partnumber=1"),
+            ("DELETE", "/b/k?versionid=null"),
+        ] {
+            assert_eq!(of(method, raw), Err(Code::InvalidArgument), "{method} {raw}");
         }
     }
 

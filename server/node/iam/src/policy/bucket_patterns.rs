@@ -16,7 +16,12 @@ impl Policy {
         for statement in allowing().filter(|it| it.is_read_as_by_minio && !it.not_resources) {
             for pattern in statement.resources.iter().filter(|it| it.is_all_objects_of_bucket()) {
                 let bucket = pattern.before_slash();
-                let naming = Vec::from_iter(allowing().filter(|it| names(it, &bucket)));
+                // A statement with a further condition does not allow the same requests.
+                let is_as_wide = |it: &Statement| {
+                    it.conditions.iter().all(|condition| statement.conditions.contains(condition))
+                };
+                let naming = allowing().filter(|it| is_as_wide(it) && names(it, &bucket));
+                let naming = Vec::from_iter(naming);
                 let is_affected = |action: &Action| {
                     action.scope() == Scope::Bucket
                         && !naming.iter().any(|it| it.actions.contains(action))
@@ -88,6 +93,26 @@ mod tests {
             let policy = policy(&[(effect, action, resources)]);
             assert_eq!(policy.bucket_pattern_warning(), None, "{action} {resources:?}");
         }
+    }
+
+    #[test]
+    fn a_condition_on_the_bucket_alone_gets_a_warning() {
+        let warns = |on_objects| {
+            let from = json!({ "IpAddress": { "aws:SourceIp": "10.0.0.0/8" } });
+            let statement = |resource, is_conditional| {
+                let mut statement =
+                    json!({ "Effect": "Allow", "Action": "s3:*", "Resource": resource });
+                if is_conditional {
+                    statement["Condition"] = from.clone();
+                }
+                statement
+            };
+            let statements =
+                [statement("arn:aws:s3:::b", true), statement("arn:aws:s3:::b/*", on_objects)];
+            let document = json!({ "Version": "2012-10-17", "Statement": statements }).to_string();
+            Policy::parse(document.as_bytes(), PolicyOwner::User).unwrap().bucket_pattern_warning()
+        };
+        assert!(warns(false).is_some() && warns(true).is_none());
     }
 
     #[test]

@@ -27,7 +27,7 @@ pub(crate) fn check_secret(secret: &str) -> Result<(), AdminError> {
     match secret.chars().count() >= SECRET_CHARACTERS_MIN {
         true => Ok(()),
         false => {
-            let what = "secret key length should be between 8 and 40";
+            let what = format!("it must have at least {SECRET_CHARACTERS_MIN} characters");
             Err(AdminError::because(Reason::SecretInvalid, what))
         }
     }
@@ -35,7 +35,7 @@ pub(crate) fn check_secret(secret: &str) -> Result<(), AdminError> {
 
 pub(crate) fn check_access_key(name: &str) -> Result<(), AdminError> {
     if name.len() < 3 {
-        let what = "access key length should be between 3 and 20";
+        let what = "it must have at least 3 characters";
         return Err(AdminError::because(Reason::AccessKeyInvalid, what));
     }
     match is_user_name(name) {

@@ -53,9 +53,10 @@ const HEADERS_NOT_IMPLEMENTED: [&str; 13] = [
     "x-minio-source-replication-*",
 ];
 /// Not implemented, with a value or without.
-const LATER_SUBRESOURCES: [&str; 7] = [
+const LATER_SUBRESOURCES: [&str; 8] = [
     "abac",
     "annotation",
+    "annotationName",
     "annotations",
     "lambdaArn",
     "max-directory-buckets",
@@ -150,10 +151,28 @@ pub(super) fn check_version(operation: Operation, query: &Query) -> Result<(), S
     }
 }
 
-/// Rejects a part number without an upload ID, which would otherwise write or delete the object
-/// itself.
+/// Rejects a write that names an upload, part or version in another case, and so would change the object itself.
+pub(super) fn check_spelling(method: &Method, query: &Query) -> Result<(), S3Error> {
+    if matches!(*method, Method::GET | Method::HEAD) {
+        return Ok(());
+    }
+    for Parameter { name, value, .. } in query.iter() {
+        let mut names = ["partNumber", "uploadId", "versionId"].into_iter();
+        if let Some(meant) = names.find(|it| it.eq_ignore_ascii_case(name) && !query.has(it)) {
+            let text = format!("Parameters are case-sensitive: write {meant}.");
+            return Err(S3Error::argument(name, value, text));
+        }
+    }
+    Ok(())
+}
+
+/// Rejects a part number where the operation would apply to the whole object or upload instead.
 pub(super) fn check_part(operation: Operation, query: &Query) -> Result<(), S3Error> {
     match (operation, query.get("partNumber")) {
+        (Operation::ListParts | Operation::AbortUpload, Some(number)) => {
+            let text = "A single part of an unfinished upload cannot be read or deleted.";
+            Err(S3Error::argument("partNumber", number, text))
+        }
         (Operation::PutObject | Operation::CopyObject | Operation::DeleteObject, Some(number)) => {
             let text = "This operation does not accept partNumber without uploadId";
             Err(S3Error::argument("partNumber", number, text))
