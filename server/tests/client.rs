@@ -11,6 +11,8 @@ mod faults;
 mod like_mc;
 #[path = "client/mirroring.rs"]
 mod mirroring;
+#[path = "client/misleading_stores.rs"]
+mod misleading_stores;
 #[path = "client/policies.rs"]
 mod policies;
 #[path = "client/shell.rs"]

@@ -20,7 +20,7 @@ fn spawn(work: impl FnOnce() + Send + 'static) {
 }
 
 /// Serves each connection to a new port on its own thread.
-fn listen(serve: impl Fn(TcpStream) + Clone + Send + 'static) -> SocketAddr {
+pub(crate) fn listen(serve: impl Fn(TcpStream) + Clone + Send + 'static) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     spawn(move || {
@@ -172,7 +172,7 @@ fn a_second_run_sends_only_the_parts_that_a_killed_one_lacks() {
 
 /// Sets the alias `m` to a store that responds with a status and a body to each request's head.
 /// Header fields and an empty line may precede the body. Returns the heads that it has received.
-fn mock(shell: &Shell, respond: fn(&str) -> (u16, String)) -> Arc<Mutex<Vec<String>>> {
+pub(crate) fn mock(shell: &Shell, respond: fn(&str) -> (u16, String)) -> Arc<Mutex<Vec<String>>> {
     let heads = Arc::new(Mutex::new(Vec::new()));
     let seen = Arc::clone(&heads);
     let address = listen(move |stream| {

@@ -1,10 +1,6 @@
 //! Copies real files through a real server.
 
 use crate::shell::Shell;
-use std::io::{BufRead, BufReader, Write};
-use std::net::TcpListener;
-use std::sync::mpsc;
-
 #[test]
 fn files_of_all_sizes_and_names_return_unchanged_by_every_route() {
     let shell = Shell::with_server();
@@ -147,28 +143,6 @@ fn a_restart_returns_when_the_server_serves_again() {
     shell.cluster.wait_until("it has started twice", || {
         shell.cluster.logs().matches("Endpoint:").count() == 2
     });
-}
-
-#[test]
-#[expect(clippy::disallowed_methods, reason = "the mock server does not run on a core")]
-fn a_dry_run_sends_no_command_to_a_server_that_might_execute_it() {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (address, (sender, requests)) = (listener.local_addr().unwrap(), mpsc::channel());
-    std::thread::spawn(move || {
-        let body = r#"{"servers":[{"endpoint":"node","state":"online"}]}"#;
-        for stream in listener.incoming().flatten() {
-            let lines = BufReader::new(&stream).lines().map_while(Result::ok);
-            let head = Vec::from_iter(lines.take_while(|line| !line.is_empty()));
-            sender.send(head.first().cloned().unwrap_or_default()).unwrap();
-            let head = "HTTP/1.1 200 OK\r\nServer: MinIO\r\nConnection: close\r\nContent-Length";
-            write!(&stream, "{head}: {}\r\n\r\n{body}", body.len()).unwrap();
-        }
-    });
-    let command = "basalt admin service stop m --dry-run";
-    let said =
-        Shell::with_server().ok(&format!("MC_HOST_m=http://user:password@{address} {command}"));
-    assert_eq!(said, "`m` is ready to stop.\n");
-    assert!(requests.try_iter().all(|request| request.starts_with("GET ")));
 }
 
 #[test]

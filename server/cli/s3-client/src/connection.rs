@@ -255,10 +255,9 @@ impl Connection {
             total += pending.len() as u64;
             sink(pending)?;
             self.start = self.end;
-            match self.receive() {
-                Ok(()) => {}
-                Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(total),
-                Err(error) => return Err(error),
+            // A TLS connection that ends without a closing alert fails the read.
+            if self.receive_or_end()? == 0 {
+                return Ok(total);
             }
         }
     }
@@ -280,6 +279,14 @@ impl Connection {
 
     /// Receives at least one byte behind what is there.
     fn receive(&mut self) -> io::Result<()> {
+        match self.receive_or_end()? {
+            0 => Err(io::Error::new(ErrorKind::UnexpectedEof, "the server closed")),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the number of bytes received, which is zero at the end of the stream.
+    fn receive_or_end(&mut self) -> io::Result<usize> {
         if self.start == self.end {
             (self.start, self.end) = (0, 0);
         } else if self.end == self.buffer.len() {
@@ -288,11 +295,8 @@ impl Connection {
         }
         let stream = self.stream.as_mut().expect("open during an exchange");
         let count = stream.read(&mut self.buffer[self.end..])?;
-        if count == 0 {
-            return Err(io::Error::new(ErrorKind::UnexpectedEof, "the server closed"));
-        }
         self.end += count;
-        Ok(())
+        Ok(count)
     }
 }
 

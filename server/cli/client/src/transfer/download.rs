@@ -62,6 +62,17 @@ pub(crate) fn download(
     if end.is_some_and(|end| at != end) {
         return Err(Error::unexpected("the body has another length than requested"));
     }
+    // Such a body ends with its connection, so a broken one looks complete.
+    if end.is_none() && last.length.is_none() && last.header("transfer-encoding").is_none() {
+        let head = path.remote.send(&path.call("HEAD").queries("versionId", version))?;
+        if let Some(size) = head.length.filter(|size| *size != at) {
+            let cause = format!("the store sent {at} of {size} bytes");
+            return Err(Error::new(
+                cause,
+                "check the store and any proxy before it, and run the command again",
+            ));
+        }
+    }
     verifier.map_or(Ok(()), Verifier::finish)?;
     Ok(first.unwrap_or(last))
 }

@@ -61,12 +61,18 @@ impl Command {
             false => remote.json(&call.query("dry-run", dry_run)),
         };
         let result = result.context(failed)?;
-        let mut nodes = BTreeSet::new();
+        let (mut nodes, mut silent) = (BTreeSet::new(), Vec::new());
         for node in read::<ServiceResult>(&result).results {
             match (node.host, node.err.as_deref().unwrap_or_default()) {
                 (host, "") => drop(nodes.insert(host)),
+                (host, error) if dry_run => silent.push(format!("{host}: {error}")),
                 (host, error) => session.output.warn(&Error::new(format!("{host}: {error}"), "")),
             }
+        }
+        if !silent.is_empty() {
+            let remedy = "start these nodes, or check their logs";
+            return Err(Error::new(silent.join("; "), remedy))
+                .context(|| format!("not all nodes of `{alias}` respond"));
         }
         if action == "restart" && !dry_run {
             await_restart(session, &remote, nodes, (began, &before.unwrap_or_default()))
