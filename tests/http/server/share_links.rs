@@ -99,6 +99,38 @@ fn a_link_ends_with_the_access_of_its_maker() {
 }
 
 #[test]
+fn the_link_of_an_access_key_ends_with_that_key_or_with_its_users_sessions() {
+    const KEY: (&str, &str) = ("anns-key", "anns-key-secret");
+    let add_key = |world: &World| {
+        let key = json!({ "targetUser": "ann", "accessKey": KEY.0, "secretKey": KEY.1 });
+        assert_eq!(put_sealed(world, ROOT, ("PUT", "add-service-account"), &key).status, 200);
+    };
+    let call = |world: &World, call| assert!(answer(world, ROOT, call, b"").status < 300);
+    let recreate = |world: &World| {
+        call(world, ("DELETE", "delete-service-account?accessKey=anns-key"));
+        add_key(world);
+    };
+    let revoke =
+        |world: &World| call(world, ("POST", "revoke-tokens/builtin?user=ann&fullRevoke=true"));
+    for change in [&recreate as &dyn Fn(&World), &revoke] {
+        let world = world().at_newest_level();
+        world.ask("PUT", "/bucket/notes", &[], b"shared");
+        let user = json!({ "secretKey": "ann-secret", "status": "enabled" });
+        assert_eq!(put_sealed(&world, ROOT, ("PUT", "add-user?accessKey=ann"), &user).status, 200);
+        call(
+            &world,
+            ("PUT", "set-user-or-group-policy?policyName=readonly&userOrGroup=ann&isGroup=false"),
+        );
+        add_key(&world);
+        let link = share_as(&world, KEY, "notes");
+        assert_eq!(open(&world, &link).text(), "shared");
+        change(&world);
+        assert!((400..404).contains(&open(&world, &link).status));
+        assert_eq!(open(&world, &share_as(&world, KEY, "notes")).text(), "shared");
+    }
+}
+
+#[test]
 fn a_shared_object_cannot_run_in_the_consoles_origin() {
     let world = world();
     for media_type in ["text/html", "text/javascript", "text/plain,text/html", "image/svg+xml"] {

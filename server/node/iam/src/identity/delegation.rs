@@ -16,7 +16,7 @@ use futures_util::future::LocalBoxFuture;
 use serde::{Deserialize, Serialize};
 
 use super::keyring::Keys;
-use super::records::User;
+use super::records::{AccessKey, User};
 use super::subject::{Owner, Rights, Subject, parse};
 use super::{Identities, Result, TemporaryCredentials, temporary};
 use crate::policy::DENIAL;
@@ -154,7 +154,8 @@ impl Identities {
                 return Ok(None);
             };
             let access_key = random_text(ACCESS_KEY_CHARACTERS);
-            let claims = Claims { link: Some(access_key.clone()), ..claims };
+            let issued_ms = claims.issued_ms.max(self.links_ended_ms(&claims.delegator).await? + 1);
+            let claims = Claims { link: Some(access_key.clone()), issued_ms, ..claims };
             Ok(Some(TemporaryCredentials {
                 secret: secret_of(&keys, &access_key),
                 access_key,
@@ -173,11 +174,22 @@ impl Identities {
         let found = self.verify_delegation(LINK, token).await?;
         let found = found.filter(|(claims, _)| claims.link.as_deref() == Some(access_key));
         let Some((claims, maker)) = found else { return Ok(None) };
+        if claims.issued_ms <= self.links_ended_ms(&claims.delegator).await? {
+            return Ok(None);
+        }
         Ok(Some(Subject {
             secret: secret_of(&*self.keys().await?, access_key),
             expires_ms: Some(claims.expires_ms.min(maker.expires_ms.unwrap_or(u64::MAX))),
             ..Subject::clone(&maker)
         }))
+    }
+
+    /// The links that a user's access key made until then have ended: those of an earlier key of that name, and
+    /// those from before a revocation of the user's sessions.
+    async fn links_ended_ms(&self, maker: &str) -> Result<u64> {
+        let Some(key) = self.cached::<AccessKey>(maker).await? else { return Ok(0) };
+        let user = self.cached::<User>(&key.parent).await?;
+        Ok(key.created_ms.max(user.map_or(0, |user| user.revoked_ms)))
     }
 
     /// A signature by which the catalog recognises a table that it has staged.
