@@ -208,6 +208,34 @@ fn the_total_of_a_decommission_includes_the_data_of_an_unfinished_rebalance() {
 
 #[test]
 #[ignore = "slow"]
+fn a_decommission_counts_the_bytes_that_a_running_pass_releases() {
+    let setting = Setting { growth: Growth { sets: 1, after: MINUTE / 4 }, ..slow_drives() };
+    tell(1, setting, async move |cluster: &ScriptedCluster| {
+        for key in 0..OBJECTS {
+            cluster.put(&key.to_string(), LARGE).await.unwrap();
+        }
+        cluster.restart().await;
+        use_one_worker(cluster);
+        let store = cluster.store();
+        while totals_on(&store).await.bytes == 0 {
+            cluster.pass(SECOND / 2).await;
+        }
+        store.rebalancer().start_decommission(0..1).await.unwrap();
+
+        let mut shares = Vec::new();
+        while !store.sets().removed().contains(SetIndex(0)) {
+            let totals = totals_on(&store).await;
+            let left = totals.left_or_estimate(&store, SetIndex(0)).await.unwrap();
+            shares.push((totals.bytes + left) as f64 / (OBJECTS * LARGE) as f64);
+            cluster.pass(SECOND / 4).await;
+        }
+        shares.dedup();
+        assert!(shares.iter().all(|share| (0.9..=1.0).contains(share)), "{shares:.2?}");
+    });
+}
+
+#[test]
+#[ignore = "slow"]
 fn the_count_of_moved_keys_keeps_those_that_an_earlier_node_has_counted() {
     during_slow_move(Duration::ZERO, async |cluster: &ScriptedCluster, _| {
         let (drive, store) = (&cluster.machine.places[0][0], store_of(cluster, 3));

@@ -64,6 +64,7 @@ fn add_progress(info: &mut DecommissionInfo, decommission: &Decommission, moves:
         // Its drives are no longer polled.
         info.total_size = decommission.capacity_bytes;
         info.current_size = decommission.capacity_bytes;
+        info.bytes_left = Some(0);
     } else {
         if matches!(decommission.phase, Phase::Draining | Phase::Closing) {
             let left = totals().map(|set| Some(set.left_bytes? + set.overflow_bytes));

@@ -232,8 +232,14 @@ impl Worker for SetRebalancer {
 }
 
 impl SetRebalancer {
+    /// Changes the totals. They restart first if a decommission has begun, because a pass may take days.
     fn note(&self, change: impl FnOnce(RebalanceTotals) -> RebalanceTotals) {
-        self.moved.replace(self.moved.take().map(change));
+        let decommission = latest_decommission(&self.store.registers().assignment_cache().known());
+        let current = |moved: RebalanceTotals| match moved.decommission < decommission {
+            true => moved.restarted(&self.store, decommission),
+            false => moved,
+        };
+        self.moved.replace(self.moved.take().map(current).map(change));
     }
 
     /// Delays the next step by `pause`, or until the offline drives that hold up the move have returned.
@@ -285,15 +291,11 @@ impl SetRebalancer {
             );
         }
         let assignment = self.store.registers().current_assignment().await?;
+        self.note(|moved| moved);
         let counted = self.moved.borrow().as_ref().map(|moved| moved.decommission);
         if counted != Some(latest_decommission(&assignment)) {
             let totals = RebalanceTotals::read(&self.store, set, &assignment).await;
-            // The stored count may lack the end of the last scan.
-            let totals = totals.ok().map(|totals| match self.moved.take() {
-                Some(earlier) => totals.following(&earlier),
-                None => totals,
-            });
-            self.moved.replace(totals);
+            self.moved.replace(totals.ok());
         }
         if self.at_rest == Some(assignment.number) {
             self.rest(assignment.number);
@@ -489,14 +491,22 @@ impl SetRebalancer {
         let now = || self.store.runtime().now();
         let rebalancer = self.store.rebalancer();
         Box::pin(rebalancer.note_move_start(one)).await?;
-        let moved_keys = || self.moved.borrow().as_ref().map(RebalanceTotals::moved_keys);
-        let (keys_before, live_before) = (moved_keys(), rebalancer.live_bytes(one.from).await);
+        let open_keys = || self.moved.borrow().as_ref().map(|moved| moved.keys_of_open_move);
+        let (keys_before, live_before) = (open_keys(), rebalancer.live_bytes(one.from).await);
         self.note(|moved| match live_before.filter(|_| moved.keys_of_open_move == 0) {
             Some(live) => {
                 RebalanceTotals { left_bytes: Some(live + moved.forwarded_bytes), ..moved }
             }
             None => moved,
         });
+        // Without stored totals the status counts the keys that are still here, and these now leave.
+        let first = Option::clone(&self.moved.borrow())
+            .filter(|it| it.decommission > 0 && it.moved_keys() == 0);
+        if let Some(first) = first
+            && let Err(error) = first.write(&self.store, self.set).await
+        {
+            tracing::debug!(set = self.set.0, %error, "rebalancing progress not saved; will retry");
+        }
         let walked = rebalancer.move_logs(one, |walked| {
             reporter.set_pass_position(walked.keys, report.all);
             let left_ms = report.left_ms(now(), walked.keys);
@@ -522,7 +532,7 @@ impl SetRebalancer {
             }
         });
         let walked = walked.await;
-        if moved_keys() > keys_before
+        if open_keys() > keys_before
             && let Some((before, after)) = live_before.zip(rebalancer.live_bytes(one.from).await)
         {
             self.note(|moved| RebalanceTotals {
@@ -570,19 +580,20 @@ impl SetRebalancer {
             let left_bytes = before.left_or_estimate(&self.store, set).await;
             self.note(|moved| RebalanceTotals { left_bytes, ..moved });
         }
-        let mut counted = (0, 0);
+        let (mut counted, mut counted_lost) = ((0, 0), 0);
         let followed = rebalancer.rebalance_payloads(set, |followed| {
             reporter.set_pass_position(followed.seals, report.all);
             let last = std::mem::replace(&mut counted, (followed.ended, followed.bytes));
             let released = followed.bytes - last.1;
             reporter.add_processed(released);
             self.released_at = (released > 0).then(now).or(self.released_at);
+            let lost = followed.lost - std::mem::replace(&mut counted_lost, followed.lost);
             let left_ms = report.left_ms(now(), followed.seals);
             self.note(|moved| RebalanceTotals {
                 bytes: moved.bytes + released,
                 left_bytes: moved.left_bytes.map(|left| left.saturating_sub(released)),
                 forwarded_bytes: moved.forwarded_bytes.saturating_sub(released),
-                lost: before.lost + followed.lost,
+                lost: moved.lost + lost,
                 advanced_ms: if last == counted { moved.advanced_ms } else { self.now_ms() },
                 failed_payloads: moved.failed_payloads.max(followed.failed),
                 failed_bytes: moved.failed_bytes.max(followed.failed_bytes),

@@ -53,23 +53,22 @@ pub struct RebalanceTotals {
 
 impl RebalanceTotals {
     pub async fn read(store: &Store, set: SetIndex, assignment: &Assignment) -> Result<Self> {
-        let decommission = latest_decommission(assignment);
-        let (sets, began_ms) = (usize::from(store.sets().formed_count()), store.runtime().wall().0);
+        let (sets, decommission) =
+            (usize::from(store.sets().formed_count()), latest_decommission(assignment));
         let kept = decode(store.values().get(&name(set)).await?.as_deref()).unwrap_or_default();
-        if (kept.sets, kept.decommission) == (sets, decommission) {
-            return Ok(kept);
-        }
-        Ok(Self { sets, decommission, began_ms, ..Self::default() }.following(&kept))
+        Ok(match (kept.sets, kept.decommission) == (sets, decommission) {
+            true => kept,
+            false => kept.restarted(store, decommission),
+        })
     }
 
-    /// Takes over the bytes that are left from the `earlier` count, if that has ended during a move.
+    /// A new count. It takes over the bytes that are left, if this one ends during a move.
     #[must_use]
-    pub(super) fn following(self, earlier: &Self) -> Self {
-        let Self { left_bytes, forwarded_bytes, keys_of_open_move, .. } = *earlier;
-        match forwarded_bytes > 0 || keys_of_open_move > 0 {
-            true => Self { left_bytes, forwarded_bytes, ..self },
-            false => self,
-        }
+    pub(super) fn restarted(self, store: &Store, decommission: u32) -> Self {
+        let (sets, began_ms) = (usize::from(store.sets().formed_count()), store.runtime().wall().0);
+        let Self { left_bytes, forwarded_bytes, keys_of_open_move, .. } = self;
+        let left_bytes = left_bytes.filter(|_| forwarded_bytes > 0 || keys_of_open_move > 0);
+        Self { sets, decommission, began_ms, left_bytes, forwarded_bytes, ..Self::default() }
     }
 
     pub fn moved_keys(&self) -> u64 {
