@@ -6,7 +6,7 @@ use crate::faults::{listen, mock};
 use crate::shell::Shell;
 
 #[test]
-fn a_body_without_a_length_must_have_the_size_of_its_object() {
+fn a_download_must_have_the_size_of_its_object() {
     let shell = Shell::new(None);
     let address = listen(|stream| {
         let (mut reader, mut head) = (BufReader::new(&stream), String::new());
@@ -15,6 +15,10 @@ fn a_body_without_a_length_must_have_the_size_of_its_object() {
             ["HEAD", _] => "content-length: 10\r\n\r\n",
             ["GET", "/bucket/whole"] => "\r\n0123456789",
             ["GET", "/bucket/cut"] => "\r\n01234",
+            ["GET", "/bucket/chunks"] => {
+                "transfer-encoding: chunked\r\n\r\n5\r\n01234\r\n0\r\n\r\n"
+            }
+            ["GET", "/bucket/short"] => "content-length: 5\r\n\r\n01234",
             _ => "content-length: 0\r\n\r\n",
         };
         let etag = "etag: \"0123456789abcdef0123456789abcdef-2\"";
@@ -22,7 +26,14 @@ fn a_body_without_a_length_must_have_the_size_of_its_object() {
     });
     shell.ok(&format!("basalt alias set m http://{address} key secret --api s3v4"));
     assert_eq!(shell.ok("basalt cat m/bucket/whole"), "0123456789");
-    for command in ["cat m/bucket/cut >/dev/null", "cp m/bucket/cut out", "mv m/bucket/cut out"] {
+    for command in [
+        "cat m/bucket/cut >/dev/null",
+        "cp m/bucket/cut out",
+        "mv m/bucket/cut out",
+        "cat m/bucket/chunks >/dev/null",
+        "mv m/bucket/chunks out",
+        "mv m/bucket/short out",
+    ] {
         shell.fails(&format!("basalt {command}"), 1, "5 of 10 bytes");
         assert!(!shell.path("out").exists());
     }

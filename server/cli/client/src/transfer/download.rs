@@ -62,17 +62,21 @@ pub(crate) fn download(
     if end.is_some_and(|end| at != end) {
         return Err(Error::unexpected("the body has another length than requested"));
     }
-    // Such a body ends with its connection, so a broken one looks complete.
-    if end.is_none() && last.length.is_none() && last.header("transfer-encoding").is_none() {
-        let head = path.remote.send(&path.call("HEAD").queries("versionId", version))?;
-        if let Some(size) = head.length.filter(|size| *size != at) {
-            let cause = format!("the store sent {at} of {size} bytes");
-            return Err(Error::new(
-                cause,
-                "check the store and any proxy before it, and run the command again",
-            ));
-        }
+    if end.is_none() && last.length.is_none() {
+        confirm_size(path, version, at)?;
     }
     verifier.map_or(Ok(()), Verifier::finish)?;
     Ok(first.unwrap_or(last))
+}
+
+/// Asks for the size of an object of which `received` bytes have arrived. A proxy may end a broken response properly.
+pub(super) fn confirm_size(path: &RemotePath, version: Option<&str>, received: u64) -> Result<()> {
+    let head = path.remote.send(&path.call("HEAD").queries("versionId", version))?;
+    match head.length.filter(|size| *size != received) {
+        Some(size) => Err(Error::new(
+            format!("the store sent {received} of {size} bytes"),
+            "check the store and any proxy before it, and run the command again",
+        )),
+        None => Ok(()),
+    }
 }

@@ -13,7 +13,7 @@ use crc_fast::CrcAlgorithm;
 use super::attributes::{Headers, Stored};
 use super::checksum::{self, Crc, Expected};
 use super::chunk::{Chunk, read_range};
-use super::download::{Range, download};
+use super::download::{Range, confirm_size, download};
 use super::parts::{PART_BYTES, Parts};
 use super::protection::tags_of;
 use crate::error::{Error, Result};
@@ -131,7 +131,14 @@ impl Source {
     /// Reads a source without parts, and verifies it.
     pub(super) fn read_whole(&self, sink: &mut dyn FnMut(&[u8]) -> Result<()>) -> Result<Stored> {
         match self {
-            Self::Object(object) => object.read(Range::All, sink).map(|it| Stored::of_object(&it)),
+            Self::Object(object) => {
+                let answer = object.read(Range::All, sink)?;
+                // The object may also have changed since it was listed.
+                if let Some(length) = answer.length.filter(|it| *it != object.listed_bytes) {
+                    confirm_size(&object.path, object.version.as_deref(), length)?;
+                }
+                Ok(Stored::of_object(&answer))
+            }
             Self::File { metadata, .. } => {
                 let end = if self.has_unstated_content() { u64::MAX } else { metadata.len() };
                 self.read(0..end, sink)?;
