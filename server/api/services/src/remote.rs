@@ -98,6 +98,16 @@ impl RemoteCall {
         matches!(self.method, Method::PUT | Method::POST)
     }
 
+    /// Whether a response has status 200 and no outcome. A completion or a copy sends that status before it has one.
+    fn lacks_outcome(&self, status: StatusCode, body: &[u8]) -> bool {
+        let result = match self.method {
+            Method::POST if self.query.contains("uploadId=") => "CompleteMultipartUploadResult",
+            Method::PUT if self.headers.contains_key("x-amz-copy-source") => "CopyObjectResult",
+            _ => return false,
+        };
+        status.is_success() && [result, "Error"].iter().all(|root| xml::parse(body, root).is_err())
+    }
+
     fn carries_data(&self) -> bool {
         self.writes() || self.answer_bytes_max > ANSWER_BYTES_MAX
     }
@@ -275,7 +285,15 @@ impl Remote<'_> {
         let stalled = pin!(progress.stalled(self.client.sets.runtime(), flow.as_ref(), timeout));
         let route = Route { scope: outbound::Scope::Any, is_idempotent: call.is_idempotent };
         match select(self.client.transport.send(outbound_request, route), stalled).await {
-            Either::Left((answer, _)) => within_limit(answer?, call.answer_bytes_max),
+            Either::Left((answer, _)) => {
+                let answer = within_limit(answer?, call.answer_bytes_max)?;
+                match call.lacks_outcome(answer.status, &answer.body) {
+                    true => {
+                        Err(Fault::new(Cause::Interrupted, "the response ended before its result"))
+                    }
+                    false => Ok(answer),
+                }
+            }
             Either::Right((idle, _)) => Err(Fault::new(
                 Cause::Final,
                 format!(
@@ -351,4 +369,26 @@ fn encoded_key(key: &[u8]) -> String {
     let mut encoded = Vec::new();
     encode_into(key, true, &mut encoded);
     String::from_utf8(encoded).expect("ASCII")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn status_200_alone_is_no_success_of_a_completion_or_copy() {
+        let call = |method, query: &str| RemoteCall::of_object(method, &Bytes::new(), query.into());
+        let (completion, mut copy) = (call(Method::POST, "uploadId=u"), call(Method::PUT, ""));
+        assert!(!copy.lacks_outcome(StatusCode::OK, b""), "a PUT has no body");
+        copy.set("x-amz-copy-source", "/b/k").unwrap();
+        for (call, root) in
+            [(completion, "CompleteMultipartUploadResult"), (copy, "CopyObjectResult")]
+        {
+            let lacks = |body: &str| call.lacks_outcome(StatusCode::OK, body.as_bytes());
+            assert!(["", "<?xml version=\"1.0\"?>\n ", "<Error><Co"].into_iter().all(lacks));
+            assert!(!lacks(&format!("<?xml version=\"1.0\"?>\n  <{root}><ETag>e</ETag></{root}>")));
+            assert!(!lacks(&format!("  <?xml version=\"1.0\"?><{root}/>")));
+            assert!(!lacks("<Error><Code>InternalError</Code></Error>"));
+        }
+    }
 }
