@@ -31,7 +31,7 @@ use basalt_admin_types::service::{NodeResult, ServiceResult};
 use basalt_cluster::drive_control::DriveOrder;
 use basalt_cluster::health::Overview;
 use basalt_cluster::reshape::Reshaper;
-use basalt_cluster::shutdown::{Outcomes, ShutdownHandle, stop_all_nodes};
+use basalt_cluster::shutdown::{Outcomes, ShutdownHandle, connected_nodes, stop_all_nodes};
 use basalt_cluster::takeover::router::Router;
 use basalt_engine::seam::Clock;
 use basalt_engine::units::DeploymentId;
@@ -298,7 +298,7 @@ impl ClusterStatus {
 
     async fn freeze(&self, is_frozen: bool, is_dry: bool) -> String {
         let outcomes = match is_dry {
-            true => Vec::new(),
+            true => connected_nodes(&self.overview.nodes, &self.overview.places),
             false => self.freeze.clone().set_all(is_frozen).await,
         };
         self.service_results(if is_frozen { "freeze" } else { "unfreeze" }, is_dry, outcomes)

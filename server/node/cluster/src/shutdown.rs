@@ -60,6 +60,12 @@ impl ShutdownHandle {
 /// The result for each node.
 pub type Outcomes = Vec<Result<(), String>>;
 
+/// An error for each node that is not connected.
+pub fn connected_nodes(nodes: &Nodes, places: &DeploymentInventory) -> Outcomes {
+    let connected = |node| nodes.is_connected(node).then_some(()).ok_or(ABSENT.to_owned());
+    places.all_nodes().map(connected).collect()
+}
+
 /// Stops all other nodes and then this one, and returns when this node begins to stop. For a
 /// restart, each node waits until the previous one serves. A long operation continues in the
 /// background; the result then reports only offline nodes.
@@ -68,8 +74,7 @@ pub async fn stop_all_nodes(
     (restarts, is_dry): (bool, bool),
     ending: &ShutdownHandle,
 ) -> Outcomes {
-    let connected = |node| nodes.is_connected(node).then_some(()).ok_or(ABSENT.to_owned());
-    let foreseen: Outcomes = places.all_nodes().map(connected).collect();
+    let foreseen = connected_nodes(nodes, places);
     // A client that lost the response retries, which must not start another round.
     if is_dry || ending.0.is_at_it.swap(true, Ordering::SeqCst) {
         return foreseen;
