@@ -8,7 +8,7 @@ use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::units::SetIndex;
 use basalt_sets::warnings::Warning;
 use basalt_store::{Body, Error, ObjectInfo, Span};
-use basalt_world::contract::checked_restarts::{await_readiness, may_stop};
+use basalt_world::contract::checked_restarts::{await_readiness, may_stop, monitor_readiness};
 use basalt_world::monitor::{connectivity, inventory};
 use basalt_world::processes;
 use basalt_world::scripted::{BUCKET, ScriptedCluster, Setting, body, tell};
@@ -121,8 +121,25 @@ fn a_download_survives_an_overwrite_and_the_stop_of_any_other_node() {
     }
 }
 
-/// Begins a download while node 2 is offline, and brings that node back. `between` must overwrite the object,
-/// and returns whether node 3 may stop.
+/// Brings node 2 back afterwards. Returns the download and its first bytes.
+async fn begin_download_without_node_2(cluster: &ScriptedCluster) -> (impl Body, Vec<u8>) {
+    let ScriptedCluster { machine, shared, .. } = cluster;
+    cluster.store().stager().set_compression(None);
+    cluster.put("other", 10 * MIB).await.unwrap();
+    cluster.put("key", 26 * MIB).await.unwrap();
+    processes::kill(machine, shared, 2, false);
+    // Until then, requests wait for the node's return.
+    cluster.pass(10 * SECOND).await;
+    let whole = |info: &ObjectInfo| Some(Span { start: 0, end: info.size });
+    let (objects, key) = (cluster.store().objects(), Bytes::from_static(b"key"));
+    let mut download = objects.get(BUCKET, &key, None, whole).await.unwrap().1.unwrap();
+    let received = download.next().await.unwrap().unwrap().to_vec();
+    cluster.recover().await;
+    cluster.pass(3 * SECOND).await;
+    (download, received)
+}
+
+/// `between` must overwrite the object that is being downloaded, and returns whether node 3 may stop.
 fn download_across_restarts(
     is_full: bool,
     between: impl AsyncFn(&ScriptedCluster) -> bool + 'static,
@@ -130,22 +147,10 @@ fn download_across_restarts(
     let segments = if is_full { 16 } else { 1000 };
     let setting = Setting { drives: 8, parity: 2, segments, ..four_by_four() };
     tell(7, setting, async move |cluster| {
-        let ScriptedCluster { machine, shared, .. } = cluster;
-        cluster.store().stager().set_compression(None);
-        cluster.put("other", 10 * MIB).await.unwrap();
-        cluster.put("key", 26 * MIB).await.unwrap();
-        processes::kill(machine, shared, 2, false);
-        // Until then, requests wait for the node's return.
-        cluster.pass(10 * SECOND).await;
-        let whole = |info: &ObjectInfo| Some(Span { start: 0, end: info.size });
-        let (objects, key) = (cluster.store().objects(), Bytes::from_static(b"key"));
-        let mut download = objects.get(BUCKET, &key, None, whole).await.unwrap().1.unwrap();
-        let mut received = download.next().await.unwrap().unwrap().to_vec();
-        cluster.recover().await;
-        cluster.pass(3 * SECOND).await;
+        let (mut download, mut received) = begin_download_without_node_2(cluster).await;
         let stops = between(cluster).await;
         if stops {
-            processes::kill(machine, shared, 3, false);
+            processes::kill(&cluster.machine, &cluster.shared, 3, false);
         }
         while let Some(piece) = download.next().await.expect("the download goes on") {
             received.extend_from_slice(&piece);
@@ -184,6 +189,21 @@ fn a_node_may_not_stop_while_a_download_lacks_the_shards_of_the_previous_one() {
         overwrite(cluster).await;
         assert!(!may_stop(cluster, 3, None).await);
         false
+    });
+}
+
+#[test]
+fn a_node_of_an_idle_cluster_is_ready_soon_after_the_transfer_that_it_awaits() {
+    let setting = Setting { drives: 8, parity: 2, segments: 16, ..four_by_four() };
+    tell(7, setting, async |cluster| {
+        let (download, _) = begin_download_without_node_2(cluster).await;
+        overwrite(cluster).await;
+        let is_ready = monitor_readiness(cluster, 2);
+        cluster.pass(20 * SECOND).await;
+        assert!(!is_ready(), "the download lacks this node's shards");
+        drop(download);
+        cluster.pass(3 * SECOND).await;
+        assert!(is_ready());
     });
 }
 

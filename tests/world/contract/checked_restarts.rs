@@ -100,6 +100,12 @@ async fn restart(cluster: &ScriptedCluster, prng: &mut Prng, node: usize) {
 }
 
 pub async fn await_readiness(cluster: &ScriptedCluster, number: usize) {
+    let is_ready = monitor_readiness(cluster, number);
+    wait_until(cluster, "readiness", async || is_ready()).await;
+}
+
+/// Starts the node's health monitor. The result tells whether the node is ready at that moment.
+pub fn monitor_readiness(cluster: &ScriptedCluster, number: usize) -> impl Fn() -> bool + use<> {
     let node = cluster.shared.nodes.borrow()[number].clone().expect("it serves");
     let (places, snapshot) =
         (inventory(&cluster.machine, number), Rc::<RefCell<SetsSnapshot>>::default());
@@ -107,8 +113,7 @@ pub async fn await_readiness(cluster: &ScriptedCluster, number: usize) {
     let publish = move |sets| drop(latest.replace(sets));
     let store = node.stores[0].clone();
     node.cores[0].spawn(health::poll_forever(store, None, places.clone(), connectivity, publish));
-    let is_ready = async || health::health(&snapshot.borrow(), &places, Health::Ready).is_good;
-    wait_until(cluster, "readiness", is_ready).await;
+    move || health::health(&snapshot.borrow(), &places, Health::Ready).is_good
 }
 
 /// The check for one drive of the node, or else for all of it.

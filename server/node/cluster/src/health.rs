@@ -214,7 +214,7 @@ pub async fn poll_forever(
         impairments.update((&store, &places), &fresh, &readiness.missing_links);
         runtime.sleep(readiness.early_pause().unwrap_or(REFRESH)).await;
         let is_at_rest = fresh.iter().all(SetState::is_at_rest) && !impairments.has_scores();
-        if is_at_rest && !minio_files.is_active() {
+        if is_at_rest && readiness.is_at_rest() && !minio_files.is_active() {
             store.sets().await_change_since(began).await;
         }
     }

@@ -76,6 +76,12 @@ impl Readiness {
         answers.await.iter().flatten().any(is_yes)
     }
 
+    /// Whether only a change on a drive or a connection can alter the verdict. No beacon announces that a
+    /// transfer has caught up or ended, or that a further poll would confirm that the node is cut off.
+    pub(super) fn is_at_rest(&self) -> bool {
+        self.joining_polls.is_none() && self.cut_off_polls == 0
+    }
+
     /// The pause before the next poll, if it should be shorter than usual.
     pub(super) fn early_pause(&self) -> Option<Duration> {
         self.joining_polls.filter(|polls| *polls < EARLY_POLLS).map(|_| EARLY_PAUSE)
