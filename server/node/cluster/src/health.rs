@@ -212,9 +212,13 @@ pub async fn poll_forever(
         redundancy.see(&fresh);
         publish(Arc::clone(&fresh));
         impairments.update((&store, &places), &fresh, &readiness.missing_links);
+        let is_at_rest = fresh.iter().all(|set| set.is_at_rest() && redundancy.has_logged(set))
+            && readiness.is_at_rest()
+            && !impairments.has_scores()
+            && !minio_files.is_active();
         runtime.sleep(readiness.early_pause().unwrap_or(REFRESH)).await;
-        let is_at_rest = fresh.iter().all(SetState::is_at_rest) && !impairments.has_scores();
-        if is_at_rest && readiness.is_at_rest() && !minio_files.is_active() {
+        // A conversion may begin or end during the pause.
+        if is_at_rest && !minio_files.is_active() {
             store.sets().await_change_since(began).await;
         }
     }

@@ -30,6 +30,12 @@ impl Redundancy {
         }
     }
 
+    /// Whether the last poll saw no change of `set` that the next one has to confirm.
+    pub(crate) fn has_logged(&self, set: &SetState) -> bool {
+        let (logged, seen) = &self.known[usize::from(set.set.0)];
+        logged == seen
+    }
+
     /// The message to log now, if any.
     fn change(&mut self, set: &SetState) -> Option<String> {
         let (logged, seen) = &mut self.known[usize::from(set.set.0)];
@@ -134,6 +140,16 @@ mod tests {
         let logged: Vec<(usize, usize)> =
             looks.filter(|(_, offline)| redundancy.change(&sets[*offline]).is_some()).collect();
         assert_eq!(logged, [(5, 2), (11, 1), (13, 0)]);
+    }
+
+    #[test]
+    fn a_recovery_needs_a_second_poll_to_be_logged() {
+        let mut redundancy = Redundancy::new(Rc::new(places(2)));
+        let has_logged = ["vvvv", "vvv-", "vvv-", "vvvv", "vvvv"].map(drawn).map(|set| {
+            redundancy.change(&set);
+            redundancy.has_logged(&set)
+        });
+        assert_eq!(has_logged, [true, false, true, false, true]);
     }
 
     #[test]
