@@ -468,7 +468,6 @@ impl KeyState {
             let accepted = match (flags & 1, length) {
                 (0, 0) => None,
                 (1, _) => {
-                    let record = bytes::Bytes::copy_from_slice(record);
                     let record = Record::decode(record).map_err(|_| MalformedKeyState("record"))?;
                     Some((ballot(20), record))
                 }

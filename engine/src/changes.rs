@@ -72,7 +72,7 @@ impl ChangeLog {
         };
         let ranges = cursor.filter(is_known).map(|cursor| {
             let changed = self.ranges.iter().filter(|(_, position)| **position > cursor.position);
-            let keys = changed.map(|(range, _)| Key::from_stored(range.clone()));
+            let keys = changed.map(|(range, _)| Key::from_stored(range));
             Vec::from_iter(keys.take(limit + 1).map(|key| key.expect("a range is a key's prefix")))
         });
         Changes { cursor: self.end, ranges: ranges.filter(|ranges| ranges.len() <= limit) }

@@ -323,7 +323,7 @@ fn the_state_of_an_acceptor() {
 #[test]
 fn a_record() {
     let record = record();
-    assert_eq!(Record::decode(check("record", record.bytes())), Ok(record));
+    assert_eq!(Record::decode(&check("record", record.bytes())), Ok(record));
     check_numbers("kind", 7, Kind::from_stored);
     let forms = [PayloadForm::None, PayloadForm::Inline, PayloadForm::Manifest];
     check_numbers("form of the payload section", 2, |number| {
@@ -347,7 +347,7 @@ fn a_record_with_an_extension() {
     };
     let lineage = record().lineage().map(|lineage| Lineage { has_external_ids: true, ..lineage });
     let record = Record::encode(&Fields { extension, lineage, ..record().fields() });
-    assert_eq!(Record::decode(check("record-2", record.bytes())), Ok(record));
+    assert_eq!(Record::decode(&check("record-2", record.bytes())), Ok(record));
     check_numbers("transform of the payloads", 3, Transform::from_stored);
 }
 

@@ -348,6 +348,12 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self.state.borrow().damage.as_ref().map_or(Ok(()), |error| Err(error.clone()))
     }
 
+    #[inline]
+    fn is_writable(&self) -> bool {
+        let state = self.state.borrow();
+        !self.journal.has_failed() && !state.closing && state.damage.is_none()
+    }
+
     fn reader(&self) -> Reader<'_, S, impl AsyncFn()> {
         let (durable, turn) = (self.journal.durable_reached(), async || self.yield_now().await);
         Reader { storage: &*self.storage, state: &self.state, durable, turn }

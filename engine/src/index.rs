@@ -125,8 +125,9 @@ pub struct Index {
     memory_limit: u64,
     /// The part of `memory_limit` that the table of read copies uses.
     read_copy_memory: u64,
-    /// Whether the last eviction got within `memory_limit`, and no entry has been cached since.
+    /// Whether the last eviction got within `memory_limit`, and how many entries were cached since.
     is_within_limit: bool,
+    changes_unchecked: u64,
     /// A scratch buffer for the value of a row.
     value: Vec<u8>,
 }
@@ -158,6 +159,7 @@ impl Index {
             marked_corrupt: BTreeSet::new(),
             memory_limit,
             is_within_limit: false,
+            changes_unchecked: 0,
             value: Vec::new(),
         }
     }
@@ -208,8 +210,8 @@ impl Index {
             return FreedPayloads::new();
         }
         self.encryption.note_other_records(key);
-        if old.is_empty() {
-            // A new key drops no references.
+        if self.named_by(old).next().is_none() {
+            // The change drops no references.
             let added: SmallVec<PayloadId, 2> = self.named_by(&state).collect();
             self.set_key(key, state);
             self.add_references(key, &added);

@@ -303,6 +303,11 @@ impl<R: Runtime, S: Storage> Journal<R, S> {
         self.durable.check()
     }
 
+    #[inline]
+    pub(crate) fn has_failed(&self) -> bool {
+        self.durable.has_failed()
+    }
+
     /// Whether a write is in flight.
     pub(crate) fn is_writing(&self) -> bool {
         self.ring.borrow().writing

@@ -42,6 +42,7 @@ pub mod superblock;
 pub mod superseded;
 mod timeout;
 pub mod tree;
+pub mod turn_queue;
 pub mod usage;
 pub mod yielding;
 

@@ -36,12 +36,24 @@ impl Progress {
     /// Fails if [`Self::fail`] was called.
     #[inline]
     pub fn check(&self) -> Result<()> {
-        self.0.borrow().failure.as_ref().map_or(Ok(()), |error| Err(error.clone()))
+        if self.has_failed() { Err(self.failure().expect("it has failed")) } else { Ok(()) }
     }
 
+    #[inline]
+    pub fn has_failed(&self) -> bool {
+        self.0.borrow().failure.is_some()
+    }
+
+    #[inline]
     pub fn advance(&self, reached: u64) {
         let reached = self.reached().max(reached);
         self.0.borrow_mut().reached = reached;
+        if !self.0.borrow().waiting.is_empty() {
+            self.wake_up_to(reached);
+        }
+    }
+
+    fn wake_up_to(&self, reached: u64) {
         let next = || {
             let waiting = &mut self.0.borrow_mut().waiting;
             waiting

@@ -9,6 +9,10 @@ mod compact;
 mod extension;
 mod layout;
 
+use std::hash::{Hash, Hasher};
+use std::ops::Range;
+use std::sync::Arc;
+
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::encoding::{read_u16, read_u32, read_u64, read_u128};
@@ -175,8 +179,22 @@ pub struct Fields {
 }
 
 /// An encoded record.
-#[derive(Clone, PartialEq, Eq, Hash)]
-pub struct Record(Bytes);
+#[derive(Clone, Eq)]
+pub struct Record(Arc<[u8]>);
+
+impl PartialEq for Record {
+    /// Most comparisons are between clones of one record, which share their bytes.
+    #[inline]
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0) || self.bytes() == other.bytes()
+    }
+}
+
+impl Hash for Record {
+    fn hash<H: Hasher>(&self, into: &mut H) {
+        self.bytes().hash(into);
+    }
+}
 
 /// The reason why bytes are not a valid record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
@@ -236,11 +254,11 @@ impl Record {
         out.put_slice(&fields.metadata);
         out.put_slice(&tail);
         assert_eq!(out.len(), total);
-        Self(out.freeze())
+        Self(out[..].into())
     }
 
     /// Takes bytes that came from a drive or a peer; checks everything the accessors rely on.
-    pub fn decode(bytes: Bytes) -> Result<Self, Malformed> {
+    pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         if bytes.len() < HEADER_BYTES {
             return Err(Malformed("length"));
         }
@@ -258,14 +276,14 @@ impl Record {
         if lineage > 31 || (lineage != 0 && lineage & LINEAGE == 0) {
             return Err(Malformed("lineage"));
         }
-        let payloads = usize::from(read_u16(&bytes, 76));
-        let end = metadata_range(&bytes).end;
-        if end > bytes.len().min(bytes_max(bytes[1])) || read_u32(&bytes, 4) as usize != bytes.len()
+        let payloads = usize::from(read_u16(bytes, 76));
+        let end = metadata_range(bytes).end;
+        if end > bytes.len().min(bytes_max(bytes[1])) || read_u32(bytes, 4) as usize != bytes.len()
         {
             return Err(Malformed("length"));
         }
         if extension != [0; 3] || end < bytes.len() {
-            RecordExtension::decode(extension, bytes.slice(end..))?;
+            RecordExtension::decode(extension, Bytes::copy_from_slice(&bytes[end..]))?;
         }
         let form_fits = match bytes[3] {
             0 => payloads == 0,
@@ -275,15 +293,20 @@ impl Record {
         if !form_fits {
             return Err(Malformed("payload count"));
         }
-        let record = Self(bytes);
+        let record = Self(bytes.into());
         for index in 0..payloads {
             Layout::decode(record.payload_slice(index))?;
         }
         Ok(record)
     }
 
-    pub fn bytes(&self) -> &Bytes {
+    #[inline]
+    pub fn bytes(&self) -> &[u8] {
         &self.0
+    }
+    /// The encoding, shared with this record.
+    pub fn shared(&self) -> Arc<[u8]> {
+        Arc::clone(&self.0)
     }
     #[inline]
     pub fn operation(&self) -> OperationId {
@@ -392,10 +415,10 @@ impl Record {
     }
     pub fn checksums(&self) -> Bytes {
         let start = payloads_start(&self.0) + self.payload_count() * PAYLOAD_BYTES;
-        self.0.slice(start..start + usize::from(read_u16(&self.0, 78)))
+        self.slice(start..start + usize::from(read_u16(&self.0, 78)))
     }
     pub fn metadata(&self) -> Bytes {
-        self.0.slice(metadata_range(&self.0))
+        self.slice(metadata_range(&self.0))
     }
     /// The version of its encoding.
     pub fn format(&self) -> u8 {
@@ -405,7 +428,7 @@ impl Record {
         if self.format() == 1 {
             return RecordExtension::default();
         }
-        let tail = self.0.slice(metadata_range(&self.0).end..);
+        let tail = self.slice(metadata_range(&self.0).end..self.0.len());
         RecordExtension::decode([self.0[93], self.0[94], self.0[95]], tail)
             .expect("checked when the record was made")
     }
@@ -433,6 +456,10 @@ impl Record {
             metadata: self.metadata(),
             extension: self.extension(),
         }
+    }
+
+    fn slice(&self, range: Range<usize>) -> Bytes {
+        if range.is_empty() { Bytes::new() } else { Bytes::from_owner(self.shared()).slice(range) }
     }
 
     #[inline]
@@ -467,7 +494,7 @@ fn format_of(lineage: u8, extension: [u8; 3]) -> u8 {
 }
 
 /// The byte range of the metadata in an encoded record, according to its header.
-fn metadata_range(record: &[u8]) -> std::ops::Range<usize> {
+fn metadata_range(record: &[u8]) -> Range<usize> {
     let start = payloads_start(record)
         + usize::from(read_u16(record, 76)) * PAYLOAD_BYTES
         + usize::from(read_u16(record, 78));

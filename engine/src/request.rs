@@ -15,6 +15,7 @@ use crate::record::{Layout, Record};
 use crate::removed_pools::RemovedPools;
 use crate::snapshot;
 use crate::subset::DriveSet;
+use crate::turn_queue::Grant;
 use crate::units::{
     Ballot, DriveId, DriveIndex, Epoch, Incarnation, KEY_PREFIX_BYTES, Key, OperationId, PayloadId,
     SET_DRIVES_MAX, Slot,
@@ -316,14 +317,18 @@ pub enum Request {
     /// then it stays one at every start. Only its own node sends this.
     AcceptCopy,
     /// Queues a writer of a contended key under a random `ticket`. The reply is [`Reply::Done`] once
-    /// it has the turn, or [`Reply::Queued`].
+    /// it has the turn, or [`Reply::Queued`]. A write that `may_share` a commit gets
+    /// [`Reply::Granted`] or [`Reply::Replaced`] instead of `Done`.
     TakeTurn {
         key: Key,
         ticket: u64,
+        may_share: bool,
     },
     EndTurn {
         key: Key,
         ticket: u64,
+        /// The grant after which the sender has committed a write that others may share.
+        committed: Option<Grant>,
     },
     /// A step of the backup with this random `id`.
     Snapshot {
@@ -429,7 +434,8 @@ pub enum Reply {
     },
     Refused {
         refusal: Refusal,
-        digest: Digest,
+        /// Boxed, because every reply is moved many times.
+        digest: Box<Digest>,
     },
     /// Done, and durable where the request says so.
     Done,
@@ -459,6 +465,10 @@ pub enum Reply {
     NotCached,
     /// Another writer still has the turn. The sender keeps its place if it asks again.
     Queued,
+    Granted(Grant),
+    /// Another writer has committed while the sender waited, and the sender's write counts as
+    /// written and replaced by that.
+    Replaced,
     ReadCopy(ReadCopyState),
     Snapshot(snapshot::Answer),
     Failed(Error),

@@ -25,6 +25,7 @@ pub mod leaf;
 pub mod lost;
 pub mod memtable;
 pub mod merge;
+mod order;
 pub mod page;
 pub mod piece;
 pub mod run;
@@ -201,16 +202,18 @@ impl Tree {
         decode: impl FnOnce(&[u8]) -> Result<T, MalformedEntry>,
     ) -> Result<Option<T>, TreeLookupError> {
         assert!(is_sought(subject), "filters know nothing of table {}", subject[0]);
-        if let Some(row) = self.memtables().find_map(|memtable| memtable.get(subject)) {
+        let hash = filter::hash(self.salt, subject);
+        let mut candidates = self.memtables().filter(|memtable| memtable.may_have(hash));
+        if let Some(row) = candidates.find_map(|memtable| memtable.get(subject)) {
             return Ok(row.value.map(decode).transpose()?);
         }
-        let hash = filter::hash(self.salt, subject);
         for piece in self.runs.iter().rev().filter_map(|run| run.piece_of(subject)) {
-            if piece.may_have(self.salt, hash, lent)?
-                && let Some(row) = piece.seek(subject, lent)?.row()
-                && row.subject == subject
-            {
-                return Ok(row.value.map(decode).transpose()?);
+            if piece.may_have(self.salt, hash, lent)? {
+                let page = piece.leaf_of(subject, lent)?;
+                let found = leaf::find(&page, subject)?;
+                if found.is_equal {
+                    return Ok(found.value.as_deref().map(decode).transpose()?);
+                }
             }
         }
         Ok(None)
@@ -222,7 +225,10 @@ impl Tree {
             self.gaps.get_mut().split_at(subject);
         }
         if had || value.is_some() {
-            self.memtable.set(subject, had, value);
+            let is_new = self.memtable.set(subject, had, value);
+            if is_new && is_sought(subject) {
+                self.memtable.add_to_filter(filter::hash(self.salt, subject));
+            }
         }
     }
 

@@ -108,13 +108,13 @@ fn steps(number: u64, has_copy: bool) -> [Request; 4] {
 async fn execute(drive: &SimDrive, requests: Vec<Request>) -> u64 {
     let mut begun = Vec::with_capacity(requests.len());
     let before = allocations();
-    begun.extend(requests.into_iter().map(|request| drive.begin(request)));
+    begun.extend(requests.iter().map(|request| drive.begin(request)));
     let count = allocations() - before;
-    for result in begun {
+    for (result, request) in begun.into_iter().zip(&requests) {
         let reply = match result {
             FastPathResult::Answered(reply) => reply,
             FastPathResult::Until(pending) => drive.finish(pending).await,
-            FastPathResult::Later(request) => panic!("{request:?} took the slow path"),
+            FastPathResult::Later => panic!("{request:?} took the slow path"),
         };
         assert!(
             matches!(reply, Reply::Digest(_) | Reply::Accepted { has_shards: true } | Reply::Done),

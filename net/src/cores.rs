@@ -42,14 +42,6 @@ pub fn messages_received() -> u64 {
     MESSAGES.get()
 }
 
-/// A drive's immediate or deferred reply.
-pub enum DriveResponse {
-    Now(Reply),
-    Later(LocalBoxFuture<'static, Reply>),
-    /// The drive has kept the [`ReplyTo`], and will send its reply there.
-    Queued,
-}
-
 /// The destination of a drive's reply.
 #[derive(Clone)]
 pub struct ReplyTo(Destination);
@@ -76,8 +68,10 @@ impl ReplyTo {
 /// The requests that still have work to do on this core.
 type Unfinished = Vec<(DriveIndex, LocalBoxFuture<'static, Reply>, ReplyTo)>;
 
-/// Serves the requests to a drive that this core owns. It may do so within the call.
-pub type Serve = Rc<dyn Fn(SetIndex, DriveIndex, Request, &ReplyTo) -> DriveResponse>;
+/// Serves a request to a drive that this core owns. It sends the reply to the [`ReplyTo`], now or
+/// later, or else returns a future for it.
+pub type Serve =
+    Rc<dyn Fn(SetIndex, DriveIndex, Request, &ReplyTo) -> Option<LocalBoxFuture<'static, Reply>>>;
 
 /// Sends requests to another node's drives of one set.
 pub type Forward = Rc<dyn Fn(NodeIndex, SetIndex, Vec<(DriveIndex, Request)>, ReplySender)>;
@@ -165,24 +159,20 @@ impl CoreMailbox {
     }
 
     /// Like [`Mailbox::send`], for a peer's requests. It refuses those for drives on other nodes.
-    pub fn send_to_own(&self, set: SetIndex, requests: Vec<(DriveIndex, Request)>) -> Replies {
+    pub fn send_to_own(&self, set: SetIndex, mut requests: Vec<(DriveIndex, Request)>) -> Replies {
         let owners = self.shared.owners.get(usize::from(set.0)).map_or(&[][..], |owners| owners);
         let is_own = |drive: &DriveIndex| {
             matches!(owners.get(usize::from(drive.0)).map(Cell::get), Some(Owner::Core(_)))
         };
-        let (own, strange): (Vec<_>, Vec<_>) =
-            requests.into_iter().partition(|(drive, _)| is_own(drive));
-        let (answers, refused) = Replies::expect(strange.len());
-        for (drive, _) in strange {
+        let (answers, replies) = Replies::expect(requests.len());
+        for (drive, _) in requests.extract_if(.., |(drive, _)| !is_own(drive)) {
             let error = Error::Unavailable { reason: "this node does not have the drive" };
             answers.send(drive, Reply::Failed(error));
         }
-        if own.is_empty() {
-            return refused;
+        if !requests.is_empty() {
+            self.hand_out(set, requests, &answers);
         }
-        let (answers, replies) = Replies::expect(own.len());
-        self.hand_out(set, own, &answers);
-        replies.and(refused)
+        replies
     }
 
     fn count(&self, requests: &[(DriveIndex, Request)]) {
@@ -229,10 +219,8 @@ impl CoreMailbox {
         unfinished: &mut Unfinished,
     ) {
         self.shared.write_watches.observe(set, &request);
-        match (self.shared.serve)(set, drive, request, to) {
-            DriveResponse::Now(reply) => to.send(drive, reply),
-            DriveResponse::Later(reply) => unfinished.push((drive, reply, to.clone())),
-            DriveResponse::Queued => {}
+        if let Some(reply) = (self.shared.serve)(set, drive, request, to) {
+            unfinished.push((drive, reply, to.clone()));
         }
     }
 

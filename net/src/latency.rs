@@ -68,7 +68,7 @@ impl LatencyClass {
     pub fn of(request: &Request) -> Self {
         let sized = |bytes: u64, small, large| if bytes <= SMALL_BYTES { small } else { large };
         match request {
-            Request::Digest { .. } | Request::ReadCopy { bytes_max: 0, .. } => Self::Look,
+            Request::Digest { .. } => Self::Look,
             Request::ReadSmall { .. }
             | Request::DigestWithShard { .. }
             | Request::ReadCopy { .. } => Self::ReadSmall,

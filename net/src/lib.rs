@@ -38,6 +38,7 @@ pub mod reachability;
 pub mod reader;
 pub mod redundancy;
 pub mod reply_backlog;
+mod reply_groups;
 pub mod service;
 pub mod update;
 pub mod view;

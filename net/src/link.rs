@@ -2,7 +2,9 @@
 //! the frames.
 //!
 //! Outgoing frames are queued, and one task writes them with as few system calls as possible.
-//! Queued replies share a frame. [`heartbeats`] decides when a silent connection is closed.
+//! Queued replies share a frame, and so do small requests. A message with a deadline leaves with the
+//! next write, and causes one itself only then. [`heartbeats`] decides when a silent connection is
+//! closed.
 //!
 //! Payload is sent from and received into drive buffers, and each side reads it at most once. A
 //! frame's checksum is combined from its block CRCs, which the writer already has and the reader
@@ -18,18 +20,16 @@ use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
 use std::io::{self, IoSlice};
 use std::rc::Rc;
-use std::task::Poll;
+use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use basalt_engine::buffer::Buffer;
 use basalt_engine::checksum::{Crc64, RunChecksums, block_crcs, crc64};
-use basalt_engine::read_copy::ReadCopyState;
-use basalt_engine::request::{Digest, ListEntry, Reply};
+use basalt_engine::request::Reply;
 use basalt_engine::seam::{Moment, Runtime, WallMs};
 use basalt_engine::units::{BLOCK_BYTES, BlockCount, DriveIndex};
 use bytes::Bytes;
 use futures_util::future::{Either, select};
-use futures_util::task::AtomicWaker;
 
 use crate::node::NodeIndex;
 use crate::reply_backlog::ReplyBacklog;
@@ -50,6 +50,10 @@ const BETWEEN_PAYLOADS_BYTES: usize = 2 << 10;
 /// The most replies in one frame. A frame is also full once its replies reach [`ANSWERS_BYTES`].
 const ANSWERS_MAX: usize = 64;
 const ANSWERS_BYTES: usize = 4 << 20;
+/// The most request batches in one frame.
+const ASKS_MAX: usize = 64;
+/// How long a message that nobody waits for is kept back.
+pub(crate) const UNAWAITED_DELAY: Duration = Duration::from_millis(10);
 /// No more frames are added to a write once it has this many bytes.
 const WRITE_BYTES: usize = 4 << 20;
 
@@ -121,7 +125,7 @@ pub enum LinkError {
 
 /// A received frame.
 pub enum Frame {
-    Ask(RequestBatch),
+    Asks(Vec<RequestBatch>),
     Answers(Vec<(u32, DriveIndex, Reply)>),
     Call(u32, Call),
     CallAnswer(u32, CallAnswer),
@@ -156,7 +160,9 @@ struct Shared<R> {
     /// When each [`Reply::Run`] in `outgoing` was queued.
     runs_queued: RefCell<VecDeque<Moment>>,
     backlog: OnceCell<(ReplyBacklog, NodeIndex)>,
-    writer: AtomicWaker,
+    /// When `outgoing` has to be written.
+    due: Cell<Due>,
+    writer: Cell<Option<Waker>>,
     /// Whether [`Link::run`] has ended, after which nothing is sent.
     ended: Cell<bool>,
     side: Side,
@@ -170,7 +176,15 @@ struct Shared<R> {
     is_writing: Cell<bool>,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Due {
+    Now,
+    At(Moment),
+    Never,
+}
+
 enum Outgoing {
+    Ask(RequestBatch),
     Frame(Kind, EncodedMessage),
     Answer(u32, DriveIndex, Reply),
 }
@@ -185,7 +199,8 @@ impl<R: Runtime> Link<R> {
             outgoing: RefCell::default(),
             runs_queued: RefCell::default(),
             backlog: OnceCell::new(),
-            writer: AtomicWaker::new(),
+            due: Cell::new(Due::Never),
+            writer: Cell::new(None),
             ended: Cell::new(false),
             side,
             heartbeats: RefCell::new(Heartbeats::new(side, version, now)),
@@ -209,20 +224,37 @@ impl<R: Runtime> Link<R> {
 
     /// Queues a frame. Nothing is sent any more once [`Self::run`] has ended.
     pub fn send(&self, kind: Kind, packed: EncodedMessage) {
-        self.queue(Outgoing::Frame(kind, packed));
+        self.queue(Outgoing::Frame(kind, packed), None);
     }
 
-    /// Queues an answer, which may share a frame with others.
-    pub fn answer(&self, ticket: u32, drive: DriveIndex, reply: Reply) {
-        self.queue(Outgoing::Answer(ticket, drive, reply));
+    /// Queues an answer, which may wait for others until `deadline`.
+    pub fn answer(&self, ticket: u32, drive: DriveIndex, reply: Reply, deadline: Option<Moment>) {
+        self.queue(Outgoing::Answer(ticket, drive, reply), deadline);
     }
 
-    /// Queues a client's request or call, and starts to measure silence.
-    pub fn send_request(&self, kind: Kind, packed: EncodedMessage) {
+    /// Queues a client's requests, and starts to measure silence.
+    pub fn ask(&self, batch: RequestBatch) {
+        self.begin_waiting();
+        let version = self.shared.version;
+        if message::may_share_frame(version, &batch.requests) {
+            let deadline = batch.may_wait.then(|| self.shared.runtime.now().plus(UNAWAITED_DELAY));
+            self.queue(Outgoing::Ask(batch), deadline);
+        } else {
+            let RequestBatch { ticket, set, requests, .. } = batch;
+            self.send(Kind::Ask, message::pack_requests(version, ticket, set, requests));
+        }
+    }
+
+    /// Queues a client's call, and starts to measure silence.
+    pub fn call(&self, number: u32, call: &Call) {
+        self.begin_waiting();
+        self.send(Kind::Call, message::pack_call(number, call));
+    }
+
+    fn begin_waiting(&self) {
         if !self.shared.heartbeats.borrow().is_waiting() {
             self.shared.heartbeats.borrow_mut().begin_waiting(self.shared.runtime.now());
         }
-        self.send(kind, packed);
     }
 
     /// Queues a client's beacon, unless the negotiated version has no beacons.
@@ -260,7 +292,7 @@ impl<R: Runtime> Link<R> {
             Action::SendHeartbeat => self.send_heartbeat(),
             Action::Close => {
                 self.shared.is_silent.set(true);
-                self.shared.writer.wake();
+                self.wake();
             }
         }
     }
@@ -269,7 +301,8 @@ impl<R: Runtime> Link<R> {
         self.send(Kind::Alive, EncodedMessage { body: Body::new(), payload: Vec::new() });
     }
 
-    fn queue(&self, outgoing: Outgoing) {
+    #[inline]
+    fn queue(&self, outgoing: Outgoing, deadline: Option<Moment>) {
         if self.shared.ended.get() {
             return;
         }
@@ -277,7 +310,17 @@ impl<R: Runtime> Link<R> {
             self.shared.runs_queued.borrow_mut().push_back(self.shared.runtime.now());
         }
         self.shared.outgoing.borrow_mut().push_back(outgoing);
-        self.shared.writer.wake();
+        let due = deadline.map_or(Due::Now, Due::At);
+        if due < self.shared.due.get() {
+            self.shared.due.set(due);
+            self.wake();
+        }
+    }
+
+    fn wake(&self) {
+        if let Some(waker) = self.shared.writer.take() {
+            waker.wake();
+        }
     }
 
     /// Sends and receives frames until the connection ends. Passes each received frame to `take`.
@@ -326,7 +369,8 @@ impl<R: Runtime> Link<R> {
     /// after both, so it needs to register only the writer's waker.
     async fn until(&self, condition: impl Fn() -> bool) {
         poll_fn(|context| {
-            self.shared.writer.register(context.waker());
+            let known = self.shared.writer.take().filter(|known| known.will_wake(context.waker()));
+            self.shared.writer.set(known.or_else(|| Some(context.waker().clone())));
             if condition() { Poll::Ready(()) } else { Poll::Pending }
         })
         .await;
@@ -341,7 +385,8 @@ impl<R: Runtime> Link<R> {
 
     async fn write_all<S: Stream>(&self, stream: &S) -> LinkError {
         loop {
-            let parts = self.gathered().await;
+            self.until_due().await;
+            let parts = self.gather();
             self.shared.is_writing.set(true);
             if let Err(error) = self.write(stream, &parts).await {
                 return LinkError::Io(error);
@@ -350,14 +395,22 @@ impl<R: Runtime> Link<R> {
         }
     }
 
-    /// Waits for something to send.
-    async fn gathered(&self) -> Vec<Bytes> {
-        poll_fn(|context| {
-            self.shared.writer.register(context.waker());
-            let parts = self.gather();
-            if parts.is_empty() { Poll::Pending } else { Poll::Ready(parts) }
-        })
-        .await
+    /// Waits until something has to be sent.
+    async fn until_due(&self) {
+        let Shared { runtime, due, .. } = &*self.shared;
+        loop {
+            let known = due.get();
+            let changed = self.until(|| due.get() != known);
+            match known {
+                Due::Now => return,
+                Due::Never => changed.await,
+                Due::At(deadline) => {
+                    if runtime.timeout(deadline.since(runtime.now()), changed).await.is_none() {
+                        return;
+                    }
+                }
+            }
+        }
     }
 
     /// Encodes queued frames for one write, until they reach [`WRITE_BYTES`].
@@ -368,6 +421,10 @@ impl<R: Runtime> Link<R> {
             let (kind, packed) = match outgoing.pop_front() {
                 None => break,
                 Some(Outgoing::Frame(kind, packed)) => (kind, packed),
+                Some(Outgoing::Ask(first)) => {
+                    let batches = gather_batches(first, &mut outgoing);
+                    (Kind::Asks, message::pack_batches(self.shared.version, batches))
+                }
                 Some(Outgoing::Answer(ticket, drive, reply)) => {
                     let answers = gather_answers((ticket, drive, reply), &mut outgoing);
                     self.note_dequeued(&answers);
@@ -381,6 +438,7 @@ impl<R: Runtime> Link<R> {
             only_beacons &= kind == Kind::Beacon;
             length += push_frame(&mut parts, kind, self.shared.version, packed);
         }
+        self.shared.due.set(if outgoing.is_empty() { Due::Never } else { Due::Now });
         if !only_beacons {
             self.shared.heartbeats.borrow_mut().note_sent(self.shared.runtime.now());
         }
@@ -434,43 +492,35 @@ impl<R: Runtime> Link<R> {
     }
 }
 
+/// Collects `first` and the batches queued directly behind it, up to the limit of one frame.
+fn gather_batches(first: RequestBatch, outgoing: &mut VecDeque<Outgoing>) -> Vec<RequestBatch> {
+    let mut batches = vec![first];
+    while batches.len() < ASKS_MAX
+        && let Some(Outgoing::Ask(batch)) =
+            outgoing.pop_front_if(|it| matches!(it, Outgoing::Ask(_)))
+    {
+        batches.push(batch);
+    }
+    batches
+}
+
 /// Collects `first` and the replies queued directly behind it, up to the limits of one frame.
 fn gather_answers(
     first: (u32, DriveIndex, Reply),
     outgoing: &mut VecDeque<Outgoing>,
 ) -> Vec<(u32, DriveIndex, Reply)> {
-    let mut length = length(&first.2);
-    let mut answers = vec![first];
-    while answers.len() < ANSWERS_MAX && length < ANSWERS_BYTES {
-        match outgoing.pop_front() {
-            Some(Outgoing::Answer(ticket, drive, reply)) => {
-                length += self::length(&reply);
-                answers.push((ticket, drive, reply));
-            }
-            Some(other) => {
-                outgoing.push_front(other);
-                break;
-            }
-            None => break,
-        }
+    let mut length = message::data_bytes(&first.2);
+    let mut answers = Vec::with_capacity(ANSWERS_MAX.min(1 + outgoing.len()));
+    answers.push(first);
+    while answers.len() < ANSWERS_MAX
+        && length < ANSWERS_BYTES
+        && let Some(Outgoing::Answer(ticket, drive, reply)) =
+            outgoing.pop_front_if(|it| matches!(it, Outgoing::Answer(..)))
+    {
+        length += message::data_bytes(&reply);
+        answers.push((ticket, drive, reply));
     }
     answers
-}
-
-/// The approximate size of a reply in bytes, or 0 for kinds that are always small.
-fn length(reply: &Reply) -> usize {
-    match reply {
-        Reply::Run(run) => run.buffer.len(),
-        Reply::Small(shard) | Reply::Digest(Digest { copy: Some(shard), .. }) => shard.bytes.len(),
-        Reply::ReadCopy(ReadCopyState::Attached(copy)) => copy.bytes.len(),
-        Reply::Listed(page) => page.entries.iter().map(listed_length).sum(),
-        _ => 0,
-    }
-}
-
-fn listed_length(entry: &ListEntry) -> usize {
-    let records = entry.slots.iter().filter_map(|slot| slot.accepted.as_ref());
-    entry.key.as_bytes().len() + records.map(|record| record.bytes().len()).sum::<usize>()
 }
 
 /// Appends the parts of a frame and returns its length in bytes.
@@ -523,7 +573,7 @@ impl<'a, R: Runtime, S: Stream> Incoming<'a, R, S> {
         let mut header = [0; HEADER_BYTES];
         self.fill(&mut header).await?;
         let header = Header::decode(&header, version)?;
-        if matches!(header.kind, Kind::Ask | Kind::Call) {
+        if matches!(header.kind, Kind::Ask | Kind::Asks | Kind::Call) {
             self.shared.is_receiving.set(true);
             self.shared.has_requests.set(true);
         }
@@ -545,8 +595,9 @@ impl<'a, R: Runtime, S: Stream> Incoming<'a, R, S> {
             Kind::Ask => {
                 let arrived = ReceivedRequests::check(body, payload_bytes)?;
                 let (buffers, _) = self.payload(arrived.segments(), &header).await?;
-                Frame::Ask(arrived.open(buffers)?)
+                Frame::Asks(vec![arrived.open(buffers)?])
             }
+            Kind::Asks => Frame::Asks(message::open_batches(body)?),
             Kind::Answers => {
                 let arrived = ReceivedReplies::check(body, payload_bytes)?;
                 let (buffers, crcs) = self.payload(arrived.segments(), &header).await?;

@@ -35,7 +35,8 @@ pub trait Mailbox: Any {
     /// node that has only just become silent or disconnected.
     fn send_required(&self, set: SetIndex, requests: Vec<(DriveIndex, Request)>) -> Replies;
 
-    /// Like [`Self::send`], for a caller that needs no replies. Other cores then send none.
+    /// Like [`Self::send`], for a caller that needs no replies. Other cores then send none, and a
+    /// certificate for another node waits briefly for a frame that it can share.
     fn notify(&self, set: SetIndex, requests: Vec<(DriveIndex, Request)>) {
         drop(self.send(set, requests));
     }

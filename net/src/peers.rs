@@ -49,12 +49,11 @@ use crate::reachability::Reachability;
 use crate::service::HANDSHAKE;
 use crate::view::View;
 use crate::wire::Malformed;
-use crate::wire::frame::Kind;
 use crate::wire::handshake::{ChannelKind, Identity, Negotiated};
-use crate::wire::message::{Call, CallAnswer, pack_call, pack_requests};
+use crate::wire::message::{Call, CallAnswer, RequestBatch};
 use connect::Connection;
 use credit::{Charge, Credit};
-use sizes::{channel_for, cost};
+use sizes::{channel_for, cost, may_wait};
 use stepwise::LaterSteps;
 
 /// Requests to a node that has been silent for this long are no longer awaited.
@@ -371,7 +370,7 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
         };
         match agreed.is_starting || agreed.version < Call::echo().since() {
             true => start_using(),
-            false => link.send_request(Kind::Call, pack_call(0, &Call::echo())),
+            false => link.call(0, &Call::echo()),
         }
         let take = |frame| {
             view.iter().try_for_each(|view| self.shared.identity.views.check(view))?;
@@ -592,7 +591,8 @@ impl<R: Runtime> ConnectedChannel<R> {
         let QueuedBatch { set, mut requests, answers } = ask;
         let (ticket, version) = (self.take_number(), self.link.version());
         let later = LaterSteps::split_off(version, &mut requests);
-        self.link.send_request(Kind::Ask, pack_requests(version, ticket, set, requests));
+        let may_wait = may_wait(&requests, answers.is_abandoned());
+        self.link.ask(RequestBatch { ticket, set, requests, may_wait });
         self.tickets.insert(ticket, InFlightBatch { answers: Some(answers), open, set, later });
     }
 
@@ -611,7 +611,7 @@ impl<R: Runtime> ConnectedChannel<R> {
         }
         let number = self.take_number();
         self.calls.insert(number, sender);
-        self.link.send_request(Kind::Call, pack_call(number, call));
+        self.link.call(number, call);
         answer
     }
 
@@ -633,7 +633,7 @@ impl<R: Runtime> ConnectedChannel<R> {
                 }
                 Ok(())
             }
-            Frame::Ask(_) | Frame::Call(..) | Frame::Beacon { .. } => {
+            Frame::Asks(_) | Frame::Call(..) | Frame::Beacon { .. } => {
                 Err(Malformed("request received where only replies are expected"))
             }
         }
@@ -643,8 +643,8 @@ impl<R: Runtime> ConnectedChannel<R> {
         let ticket = self.tickets.get_mut(&number).ok_or(UNASKED)?;
         let at = ticket.open.iter().position(|(asked, _)| *asked == drive).ok_or(UNASKED)?;
         if let Some(step) = ticket.later.after(drive, &reply) {
-            let ask = pack_requests(self.link.version(), number, ticket.set, vec![(drive, step)]);
-            self.link.send_request(Kind::Ask, ask);
+            let (set, requests) = (ticket.set, vec![(drive, step)]);
+            self.link.ask(RequestBatch { ticket: number, set, requests, may_wait: false });
             return Ok(());
         }
         let (_, charge) = ticket.open.swap_remove(at);

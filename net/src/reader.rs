@@ -106,6 +106,9 @@ impl QuorumRead {
         if self.short_by() > 0 {
             return Verdict::NeedMore;
         }
+        if let Some(head) = self.uncontested_head() {
+            return Verdict::Head(head);
+        }
         let mut head = self.highest_certified();
         loop {
             let above = head.as_ref().map(|(slot, _)| *slot);
@@ -140,6 +143,21 @@ impl QuorumRead {
     /// The generation under which the drives answered, and at least 1.
     pub fn generation(&self) -> u32 {
         self.digests.values().map(|digest| digest.generation).max().unwrap_or(0).max(1)
+    }
+
+    /// The head, if no drive has a slot other than one that all of them have certified, as is usual.
+    fn uncontested_head(&self) -> Option<Option<Head>> {
+        let mut head: Option<&SlotDigest> = None;
+        for digest in self.digests.values() {
+            match &digest.slots[..] {
+                [] => {}
+                [only] if only.certified && head.get_or_insert(only).slot == only.slot => {}
+                _ => return None,
+            }
+        }
+        let Some(head) = head else { return self.known.is_none().then_some(None) };
+        let (_, record) = head.accepted.as_ref().filter(|_| self.known.is_none())?;
+        Some(Some((head.slot, record.clone())))
     }
 
     fn highest_certified(&self) -> Option<Head> {

@@ -4,26 +4,30 @@
 //! Invariant: nothing beyond the handshake is read until the peer has proved that it knows the
 //! secret.
 
+use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use basalt_engine::request::Reply;
 use basalt_engine::seam::{Runtime, WallMs};
+use basalt_engine::units::DriveIndex;
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 
 use crate::link::heartbeats::Side;
-use crate::link::{Frame, Link, LinkError, Stream, read_exact, write_all};
+use crate::link::{Frame, Link, LinkError, Stream, UNAWAITED_DELAY, read_exact, write_all};
 use crate::mailbox::Replies;
 use crate::node::NodeIndex;
 use crate::reply_backlog::ReplyBacklog;
+use crate::reply_groups::{Deadlines, ReplyGroup};
 use crate::view::{View, Views};
 use crate::wire::Malformed;
 use crate::wire::frame::Kind;
 use crate::wire::handshake::{
     Accepting, HELLO_BYTES, Identity, Negotiated, PROOF_BYTES, Refusal, offers_views, time_in,
 };
-use crate::wire::message::{Call, CallAnswer, RequestBatch, pack_call_answer};
+use crate::wire::message::{Call, CallAnswer, RequestBatch, data_bytes, pack_call_answer};
 
 /// How long a handshake may take.
 pub const HANDSHAKE: Duration = Duration::from_secs(2);
@@ -146,16 +150,12 @@ async fn serve_trusted<R: Runtime, S: Stream>(
         link.report_to(backlog, agreed.peer);
     }
     let answers = link.clone();
+    let deadlines = RefCell::default();
+    let responder = Rc::new(Responder { runtime: runtime.clone(), link: link.clone(), deadlines });
     let take = |frame| match frame {
-        Frame::Ask(asked) => {
+        Frame::Asks(batches) => {
             view.iter().try_for_each(|view| views.check(view))?;
-            let (ticket, link) = (asked.ticket, answers.clone());
-            let mut replies = service.ask(asked);
-            runtime.spawn(async move {
-                while let Some((drive, reply)) = replies.next().await {
-                    link.answer(ticket, drive, reply);
-                }
-            });
+            batches.into_iter().for_each(|batch| responder.serve(&*service, batch));
             Ok(())
         }
         Frame::Call(number, call) if call.is_echo() => {
@@ -192,4 +192,41 @@ async fn serve_trusted<R: Runtime, S: Stream>(
         }
     };
     link.run(stream, take).await
+}
+
+/// Sends the drives' replies on one connection.
+struct Responder<R: Runtime> {
+    runtime: R,
+    link: Link<R>,
+    deadlines: RefCell<Deadlines>,
+}
+
+impl<R: Runtime> Responder<R> {
+    fn serve(self: &Rc<Self>, service: &impl Service, batch: RequestBatch) {
+        let (ticket, may_wait, this) = (batch.ticket, batch.may_wait, Rc::clone(self));
+        let drives = batch.requests.iter().map(|(drive, _)| *drive).collect();
+        let mut group = ReplyGroup::new(batch.set, drives, self.runtime.now());
+        let mut replies = service.ask(batch);
+        // Sends `first`, and the replies that have arrived with it. Returns whether all are sent.
+        let mut send = move |first: (DriveIndex, Reply), replies: &mut Replies| {
+            let now = this.runtime.now();
+            let mut next = Some(first);
+            while let Some((drive, reply)) = next {
+                let deadlines = &mut this.deadlines.borrow_mut();
+                let deadline = group.on_reply(deadlines, (drive, data_bytes(&reply)), now);
+                let deadline = if may_wait { Some(now.plus(UNAWAITED_DELAY)) } else { deadline };
+                this.link.answer(ticket, drive, reply, deadline);
+                next = replies.try_next();
+            }
+            group.is_complete()
+        };
+        if replies.try_next().is_some_and(|first| send(first, &mut replies)) {
+            return;
+        }
+        self.runtime.spawn(async move {
+            while let Some(first) = replies.next().await {
+                send(first, &mut replies);
+            }
+        });
+    }
 }

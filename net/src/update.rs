@@ -521,7 +521,7 @@ mod tests {
         let passed = |slot, record| {
             let digest =
                 Digest { slots: Default::default(), copy: None, generation: 1, epoch: Epoch(1) };
-            Reply::Refused { refusal: Refusal::Passed(slot, record), digest }
+            Reply::Refused { refusal: Refusal::Passed(slot, record), digest: Box::new(digest) }
         };
         let first = proposal.on_reply(DriveIndex(0), passed(SLOT.next(), record(2)));
         assert!(matches!(first, exchange::Step::Wait));

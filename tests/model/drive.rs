@@ -293,7 +293,7 @@ impl Drive {
     }
 
     fn refused(&self, refusal: Refusal) -> Reply {
-        Reply::Refused { refusal, digest: self.digest() }
+        Reply::Refused { refusal, digest: Box::new(self.digest()) }
     }
 
     fn accepted(&self, result: Result<(), Refusal>, record: &Record) -> Reply {

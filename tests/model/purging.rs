@@ -220,7 +220,7 @@ impl World {
         if drive.state != before {
             drive.durable = drive.state.clone();
         }
-        done.unwrap_or_else(|refusal| Reply::Refused { refusal, digest: Digest::default() })
+        done.unwrap_or_else(|refusal| Reply::Refused { refusal, digest: Box::default() })
     }
 
     /// Counts an acceptance, and checks any decision that it causes.

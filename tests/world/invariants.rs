@@ -248,17 +248,23 @@ impl InvariantChecker {
             return;
         }
         self.answers += 1;
-        let said = match reply {
+        let digest = match reply {
+            Reply::Digest(digest) => Some(digest),
+            Reply::Refused { digest, .. } => Some(&**digest),
+            _ => None,
+        };
+        let said = match (reply, digest) {
             // The drive has rejoined without its keys while the request was waiting.
-            Reply::Digest(digest) | Reply::Refused { refusal: Refusal::OldEpoch(_), digest }
-                if !speaker.voting && steady(digest.generation) > steady(asked.generation) =>
-            {
+            (
+                Reply::Digest(_) | Reply::Refused { refusal: Refusal::OldEpoch(_), .. },
+                Some(digest),
+            ) if !speaker.voting && steady(digest.generation) > steady(asked.generation) => {
                 Said::default()
             }
             _ => self.without_purged(speaker.set, &asked.key, asked.said.clone()),
         };
         match (reply, &asked.what) {
-            (Reply::Digest(digest) | Reply::Refused { digest, .. }, _) => {
+            _ if let Some(digest) = digest => {
                 self.note_digest(speaker, &asked.key, &said, digest);
             }
             (Reply::Promised { .. }, What::Promise(slot, ballot)) => {

@@ -148,6 +148,11 @@ impl Mailbox for SimMailbox {
         self.hand_out(set, requests, &answers);
         replies
     }
+
+    fn notify(&self, set: SetIndex, requests: Vec<(DriveIndex, Request)>) {
+        let (answers, _) = Replies::expect(0);
+        self.hand_out(set, requests, &answers);
+    }
 }
 
 impl SimMailbox {

@@ -5,8 +5,9 @@
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
+use std::sync::Arc;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 
 /// The unit of drive I/O and of checksums, in bytes.
 pub const BLOCK_BYTES: usize = 4096;
@@ -202,13 +203,13 @@ pub enum Keyspace {
 /// A key as the index orders it: keyspace (1 byte), bucket incarnation (8 bytes, big-endian),
 /// then the name's bytes as they are. Names are bytes, never paths.
 #[derive(Clone, Eq, PartialOrd, Ord)]
-pub struct Key(Bytes);
+pub struct Key(Arc<[u8]>);
 
 impl PartialEq for Key {
     /// Most comparisons are between clones of one key, which share their bytes.
     #[inline]
     fn eq(&self, other: &Self) -> bool {
-        std::ptr::eq(self.as_bytes(), other.as_bytes()) || self.0 == other.0
+        Arc::ptr_eq(&self.0, &other.0) || self.as_bytes() == other.as_bytes()
     }
 }
 
@@ -229,12 +230,13 @@ pub const CATALOG_PREFIX: u8 = 0xff;
 
 impl Key {
     pub fn new(space: Keyspace, bucket: Incarnation, name: &[u8]) -> Self {
-        let mut bytes = BytesMut::with_capacity(KEY_PREFIX_BYTES + name.len());
-        bytes.put_u8(space as u8);
-        bytes.put_u64(bucket.0);
-        bytes.put_slice(name);
-        assert!(bytes.len() <= KEY_BYTES_MAX, "the name of a key has {} bytes", name.len());
-        Self(bytes.freeze())
+        let length = KEY_PREFIX_BYTES + name.len();
+        assert!(length <= KEY_BYTES_MAX, "the name of a key has {} bytes", name.len());
+        let mut shared: Arc<[u8]> = std::iter::repeat_n(space as u8, length).collect();
+        let bytes = Arc::get_mut(&mut shared).expect("it is new");
+        bytes[1..KEY_PREFIX_BYTES].copy_from_slice(&bucket.0.to_be_bytes());
+        bytes[KEY_PREFIX_BYTES..].copy_from_slice(name);
+        Self(shared)
     }
 
     /// A key after all others of this keyspace and bucket. Their names are UTF-8, perhaps after
@@ -247,8 +249,8 @@ impl Key {
 
     /// The key whose stored form is `bytes`, if they can be one.
     #[inline]
-    pub fn from_stored(bytes: Bytes) -> Option<Self> {
-        Self::is_stored(&bytes).then_some(Self(bytes))
+    pub fn from_stored(bytes: &[u8]) -> Option<Self> {
+        Self::is_stored(bytes).then(|| Self(bytes.into()))
     }
 
     /// Whether `bytes` can be the stored form of a key.
@@ -263,8 +265,8 @@ impl Key {
     }
     /// The stored form, shared with this key.
     #[inline]
-    pub fn stored(&self) -> Bytes {
-        self.0.clone()
+    pub fn shared(&self) -> Arc<[u8]> {
+        Arc::clone(&self.0)
     }
     #[inline]
     pub fn name(&self) -> &[u8] {
@@ -275,10 +277,10 @@ impl Key {
     pub fn is_catalog_record(&self) -> bool {
         self.space() == Keyspace::Objects && self.name().first() == Some(&CATALOG_PREFIX)
     }
-    /// The name without a copy.
+    /// A copy of the name.
     #[inline]
     pub fn name_bytes(&self) -> Bytes {
-        self.0.slice(KEY_PREFIX_BYTES..)
+        Bytes::copy_from_slice(self.name())
     }
     #[inline]
     pub fn space(&self) -> Keyspace {

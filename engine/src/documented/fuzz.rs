@@ -72,7 +72,7 @@ fn decoders_do_not_panic_on_corrupted_input() {
         );
     };
     let any_record = |bytes: &[u8]| {
-        let Ok(record) = Record::decode(bytes.to_vec().into()) else { return false };
+        let Ok(record) = Record::decode(bytes) else { return false };
         let bytes = written(|out| record.encode_compact(bucket, out));
         let mut fields = Fields::of(&bytes);
         assert_eq!(Record::skim_compact(&mut fields), Ok((record.kind(), record.operation())));

@@ -17,10 +17,10 @@ use crate::tree::Table;
 impl<R: Runtime, S: Storage> Drive<R, S> {
     /// Answers a request.
     pub async fn handle(self: &Rc<Self>, request: Request) -> Reply {
-        match self.begin(request) {
+        match self.begin(&request) {
             FastPathResult::Answered(reply) => reply,
             FastPathResult::Until(pending) => self.finish(pending).await,
-            FastPathResult::Later(request) => self.handle_later(request).await,
+            FastPathResult::Later => self.handle_later(request).await,
         }
     }
 
@@ -81,12 +81,12 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 self.read_copier.offer(self, &key, copy, replaces);
                 Ok(Reply::Done)
             }
-            Request::TakeTurn { key, ticket } => {
-                Ok(self.turns.take(&self.runtime, key, ticket).await)
+            Request::TakeTurn { key, ticket, may_share } => {
+                Ok(self.turns.take(&self.runtime, key, ticket, may_share).await)
             }
             Request::Snapshot { id, step } => Box::pin(self.snapshot.serve(self, id, step)).await,
-            Request::EndTurn { key, ticket } => {
-                self.turns.end(&key, ticket);
+            Request::EndTurn { key, ticket, committed } => {
+                self.turns.end(&key, ticket, committed);
                 Ok(Reply::Done)
             }
             Request::Prepare { epoch, key, slot, ballot, base } => {

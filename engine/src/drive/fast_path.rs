@@ -28,7 +28,7 @@ pub enum FastPathResult {
     /// Executed, but the reply must wait until the change is durable: see [`Drive::finish`].
     Until(PendingReply),
     /// Not executed: the request needs the slow path.
-    Later(Request),
+    Later,
 }
 
 /// A reply that waits for a mutation to be durable.
@@ -50,12 +50,26 @@ impl PendingReply {
     pub fn waits_only_for_journal(&self) -> bool {
         self.lacking.is_none()
     }
+
+    /// The reply, once [`Drive::is_finished`].
+    #[inline]
+    pub fn into_reply(self) -> Reply {
+        self.reply
+    }
 }
 
 impl<R: Runtime, S: Storage> Drive<R, S> {
+    /// Whether [`Self::finish`] would return the reply unchanged, without waiting.
+    #[inline]
+    pub fn is_finished(&self, pending: &PendingReply) -> bool {
+        pending.waits_only_for_journal()
+            && pending.wait_for <= self.journal.durable_reached()
+            && !self.journal.has_failed()
+    }
+
     /// Executes a request in memory. `None` if it needs the slow path.
     pub(super) fn try_execute(self: &Rc<Self>, request: &Request) -> Option<PendingReply> {
-        self.check_writable().ok()?;
+        self.is_writable().then_some(())?;
         match request {
             Request::Digest { key, payload } => {
                 self.try_digest(key, Attachments::copy_if(*payload))
@@ -146,6 +160,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self.try_reserve(&needs, entries, bytes).ok().flatten()
     }
 
+    #[inline]
     pub(super) fn load_cached_rows(&self, needs: &RequiredRows<'_>) -> bool {
         let index = &mut self.state.borrow_mut().index;
         index.make_room(self.journal.durable_reached());

@@ -45,10 +45,10 @@ pub(super) async fn contained<T>(
 impl<R: Runtime, S: Storage> Drive<R, S> {
     /// Executes a request on the fast path if possible, without waiting.
     #[inline]
-    pub fn begin(self: &Rc<Self>, request: Request) -> FastPathResult {
+    pub fn begin(self: &Rc<Self>, request: &Request) -> FastPathResult {
         // Requests and replies are large, and `catch_unwind` would copy each of them several times.
         let mut executed = None;
-        if let Err(panic) = catch_unwind(AssertUnwindSafe(|| executed = self.try_execute(&request)))
+        if let Err(panic) = catch_unwind(AssertUnwindSafe(|| executed = self.try_execute(request)))
         {
             return FastPathResult::Answered(Reply::Failed(self.fence_after(panic)));
         }
@@ -57,7 +57,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 FastPathResult::Answered(pending.reply)
             }
             Some(pending) => FastPathResult::Until(pending),
-            None => FastPathResult::Later(request),
+            None => FastPathResult::Later,
         }
     }
 

@@ -269,7 +269,7 @@ struct Refused {
 
 impl Refused {
     fn reply(self) -> Reply {
-        Reply::Refused { refusal: self.refusal, digest: self.digest }
+        Reply::Refused { refusal: self.refusal, digest: Box::new(self.digest) }
     }
 }
 

@@ -19,7 +19,7 @@ use crate::generation::is_left_behind;
 use crate::index::memory::RequiredRows;
 use crate::index::rows::key_of;
 use crate::journal::Mutation;
-use crate::request::{Digest, Reply, SetMap};
+use crate::request::{Reply, SetMap};
 use crate::seam::{Runtime, Storage};
 use crate::units::{Epoch, Key, Slot};
 use crate::yielding::ITEMS_PER_YIELD;
@@ -110,7 +110,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 
     fn refuse_epoch(&self, epoch: Epoch) -> Option<Reply> {
         let refusal = self.state.borrow().superblock.map.refuse(epoch)?;
-        Some(Reply::Refused { refusal, digest: Digest::default() })
+        Some(Reply::Refused { refusal, digest: Box::default() })
     }
 
     /// Fences a drive that `map` shows to be stale. It stays fenced until it is reopened and

@@ -18,7 +18,6 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
 
 use super::checkpointing::Checkpoint;
@@ -454,7 +453,7 @@ impl<R: Runtime, S: Storage, T: AsyncFn(), P: Peers> Rebuild<'_, R, S, T, P> {
 
 impl State {
     fn lost_ranges(&self) -> LostRanges {
-        let key = |name: Option<&[u8]>| Key::from_stored(Bytes::copy_from_slice(name?));
+        let key = |name: Option<&[u8]>| Key::from_stored(name?);
         let losses = &self.index.tree.losses;
         let of = |table| losses.iter().filter_map(move |lost| lost.names_in(table));
         let ranges = of(Table::Keys).chain(of(Table::Spent));

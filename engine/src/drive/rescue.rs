@@ -14,8 +14,6 @@ mod storage;
 use std::cmp::Reverse;
 use std::ops::Bound::{Included, Unbounded};
 
-use bytes::Bytes;
-
 use super::KeyRange;
 use super::opening::index_of;
 use crate::acceptor::KeyState;
@@ -298,6 +296,6 @@ fn memory_of(entry: &Entry) -> u64 {
 fn key_before(from: &[u8]) -> Key {
     let mut stored = from[..from.len().min(crate::units::KEY_BYTES_MAX)].to_vec();
     stored.resize(stored.len().max(crate::units::KEY_PREFIX_BYTES), 0);
-    Key::from_stored(Bytes::from(stored))
+    Key::from_stored(&stored)
         .unwrap_or_else(|| Key::new(Keyspace::Versions, Incarnation(u64::MAX), b""))
 }

@@ -358,8 +358,7 @@ impl<'a> Fields<'a> {
         if length > KEY_BYTES_MAX {
             return Err(MalformedEntry("key length"));
         }
-        let bytes = Bytes::copy_from_slice(self.take(length)?);
-        Key::from_stored(bytes).ok_or(MalformedEntry("key"))
+        Key::from_stored(self.take(length)?).ok_or(MalformedEntry("key"))
     }
 
     fn origin(&mut self) -> Result<Origin, MalformedEntry> {

@@ -4,7 +4,6 @@
 
 use std::hash::Hasher;
 
-use bytes::Bytes;
 use siphasher::sip::SipHasher13;
 
 use super::Index;
@@ -224,5 +223,5 @@ pub fn group_bytes(key: &[u8], prefix_bytes: usize, delimiter: Option<&[u8]>) ->
 
 fn cut(key: &Key, bytes: usize) -> Key {
     assert!(bytes <= KEY_BYTES_MAX);
-    Key::from_stored(Bytes::copy_from_slice(&key.as_bytes()[..bytes])).expect("cut behind the name")
+    Key::from_stored(&key.as_bytes()[..bytes]).expect("cut behind the name")
 }

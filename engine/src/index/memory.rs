@@ -9,12 +9,9 @@
 //! | pieces being built, borrowed pages | 1/8 |
 //! | page cache | the remainder |
 
-use smallvec::SmallVec;
-
 use super::counts::Totals;
 use super::rows::{payload_name, payload_of};
 use super::{Index, KeyEntry, Payload, PayloadLocation, StoredPayload};
-use crate::acceptor::KeyState;
 use crate::changes::ChangeLog;
 use crate::encoding::MalformedEntry;
 use crate::record::Record;
@@ -41,6 +38,19 @@ const BYTES_OF_SMALL: u64 = 160;
 const SHARED_BYTES: usize = 48;
 /// The number of cache entries that one eviction pass examines.
 const LOOKED_AT_ONCE: usize = 1024;
+/// The limits are checked after one change of a cached entry for each so many bytes of memory,
+const BYTES_PER_UNCHECKED: u64 = 1 << 20;
+/// and after this many at the latest.
+const UNCHECKED_MAX: u64 = 16;
+
+fn memory_of_key(key: &Key, entry: &KeyEntry) -> usize {
+    key.as_bytes().len() + entry.state.encoded_bytes() + 2 * SHARED_BYTES
+}
+
+fn memory_of_payload(entry: &Payload) -> usize {
+    let keys = entry.names.iter().chain(entry.held.as_ref().map(|held| &held.origin.key));
+    keys.map(|key| key.as_bytes().len() + SHARED_BYTES).sum()
+}
 
 /// The rows that must be cached for a step.
 #[derive(Clone, Copy, Default, Debug)]
@@ -79,61 +89,105 @@ impl Index {
         needs: &RequiredRows<'_>,
         lent: &PinnedPages,
     ) -> Vec<TreeLookupError> {
-        let (set, position, mut lacks) = (self.set, self.position, Vec::new());
-        let mut named: SmallVec<PayloadId, 4> = SmallVec::new();
-        let mut name =
-            |record: &Record| record.payloads_on(set, position).for_each(|it| named.push(it));
-        needs.record.into_iter().for_each(&mut name);
-        for (keys, is_digest) in [(needs.keys, false), (needs.digests, true)] {
-            for key in keys {
-                match self.load_key_row(key, lent) {
-                    Ok(state) if is_digest && state.is_settled() => {}
-                    Ok(state) => state.records().for_each(&mut name),
-                    Err(lack) => lacks.push(lack),
-                }
-            }
-        }
-        for payload in named.iter().chain(needs.payloads) {
-            if let Err(lack) = self.load_payload_row(*payload, lent) {
-                lacks.push(lack);
-            }
-        }
+        let mut lacks = Vec::new();
+        self.load_each_row(needs, lent, &mut |lack| lacks.push(lack));
         lacks
     }
 
     /// As [`Self::load_rows`], if no page has to be read. Returns whether all rows were loaded.
     pub fn load_cached_rows(&mut self, needs: &RequiredRows<'_>) -> bool {
-        self.load_rows(needs, &PinnedPages::default()).is_empty()
+        let mut is_complete = true;
+        self.load_each_row(needs, &PinnedPages::default(), &mut |_| is_complete = false);
+        is_complete
     }
 
+    fn load_each_row(
+        &mut self,
+        needs: &RequiredRows<'_>,
+        lent: &PinnedPages,
+        lacks: &mut dyn FnMut(TreeLookupError),
+    ) {
+        for key in needs.keys {
+            if self.keys.renew(key) || self.load_key_row(key, lent, lacks) {
+                self.load_payloads_of(key, lent, lacks);
+            }
+        }
+        for key in needs.digests {
+            let is_loaded = self.keys.renew(key) || self.load_key_row(key, lent, lacks);
+            if is_loaded && !self.keys.recalled(key).state.is_settled() {
+                self.load_payloads_of(key, lent, lacks);
+            }
+        }
+        if let Some(record) = needs.record {
+            for payload in record.payloads_on(self.set, self.position) {
+                self.load_payload_row(payload, lent, lacks);
+            }
+        }
+        for payload in needs.payloads {
+            self.load_payload_row(*payload, lent, lacks);
+        }
+    }
+
+    /// Loads the payloads that the records of a cached key reference.
+    fn load_payloads_of(
+        &mut self,
+        key: &Key,
+        lent: &PinnedPages,
+        lacks: &mut dyn FnMut(TreeLookupError),
+    ) {
+        let mut missing = Vec::new();
+        for record in self.keys.recalled(key).state.records() {
+            for payload in record.payloads_on(self.set, self.position) {
+                if !self.payloads.renew(&payload) {
+                    missing.push(payload);
+                }
+            }
+        }
+        for payload in missing {
+            self.load_payload_row(payload, lent, lacks);
+        }
+    }
+
+    /// Caches a key that is not cached. Returns whether it could.
+    #[inline(never)]
     fn load_key_row(
         &mut self,
         key: &Key,
         lent: &PinnedPages,
-    ) -> Result<&KeyState, TreeLookupError> {
-        if !self.keys.renew(key) {
-            let decode = |value: &[u8]| self.encryption.decode(key, value);
-            let get = |table: Table| self.tree.get(&table.subject(key.as_bytes()), lent, decode);
-            let state = match get(Table::Keys)? {
-                Some(state) => state,
-                None => get(Table::Spent)?.unwrap_or_default(),
-            };
-            self.keep_key(key, KeyEntry::stored(state));
+        lacks: &mut dyn FnMut(TreeLookupError),
+    ) -> bool {
+        let decode = |value: &[u8]| self.encryption.decode(key, value);
+        let mut subject = Table::Keys.subject(key.as_bytes());
+        let mut found = self.tree.get(&subject, lent, decode);
+        if matches!(found, Ok(None)) {
+            subject[0] = Table::Spent as u8;
+            found = self.tree.get(&subject, lent, decode);
         }
-        Ok(&self.keys.recalled(key).state)
+        let Ok(state) = found.map_err(lacks) else { return false };
+        let entry = KeyEntry::stored(state.unwrap_or_default());
+        self.changes_unchecked += 1;
+        let bytes = memory_of_key(key, &entry);
+        self.keys.add(key, entry, bytes);
+        true
     }
 
+    #[inline(never)]
     fn load_payload_row(
         &mut self,
         payload: PayloadId,
         lent: &PinnedPages,
-    ) -> Result<(), TreeLookupError> {
-        if !self.payloads.renew(&payload) {
-            let subject = Table::Payloads.subject(&payload_name(payload));
-            let found = self.tree.get(&subject, lent, |value| self.decode(payload, value))?;
-            self.keep_payload(payload, found.unwrap_or_default());
+        lacks: &mut dyn FnMut(TreeLookupError),
+    ) {
+        if self.payloads.renew(&payload) {
+            return;
         }
-        Ok(())
+        let subject = Table::Payloads.subject(&payload_name(payload));
+        let found = self.tree.get(&subject, lent, |value| self.decode(payload, value));
+        if let Ok(entry) = found.map(Option::unwrap_or_default).map_err(lacks) {
+            self.changes_unchecked += 1;
+            let bytes = memory_of_payload(&entry);
+            self.payloads.add(&payload, entry, bytes);
+        }
     }
 
     /// The payload in a row, or `None` if the row is deleted.
@@ -157,25 +211,31 @@ impl Index {
         fits.then_some(entry).ok_or(MalformedEntry("extent"))
     }
 
+    #[inline]
     pub(super) fn keep_key(&mut self, key: &Key, entry: KeyEntry) {
-        let bytes = key.as_bytes().len() + entry.state.encoded_bytes() + 2 * SHARED_BYTES;
-        self.is_within_limit = false;
+        let bytes = memory_of_key(key, &entry);
+        self.changes_unchecked += 1;
         self.keys.keep(key, entry, bytes);
     }
 
     pub(super) fn keep_payload(&mut self, payload: PayloadId, entry: Payload) {
-        let keys = entry.names.iter().chain(entry.held.as_ref().map(|held| &held.origin.key));
-        let bytes = keys.map(|key| key.as_bytes().len() + SHARED_BYTES).sum();
-        self.is_within_limit = false;
+        let bytes = memory_of_payload(&entry);
+        self.changes_unchecked += 1;
         self.payloads.keep(&payload, entry, bytes);
     }
 
     /// Evicts entries beyond the limit. Only cached entries track their mutation, so it must be
     /// `durable` before eviction.
+    #[inline]
     pub fn make_room(&mut self, durable: u64) {
-        if self.is_within_limit {
-            return;
+        let tolerated = (self.memory_limit / BYTES_PER_UNCHECKED).min(UNCHECKED_MAX);
+        if !self.is_within_limit || self.changes_unchecked > tolerated {
+            self.evict(durable);
         }
+    }
+
+    fn evict(&mut self, durable: u64) {
+        self.changes_unchecked = 0;
         let Totals { keys, held, .. } = self.counts.totals();
         let recent = ((self.memory_limit / 16).min(RECENT_BYTES_MAX), keys.max(held) + ABSENT_MAX);
         let mut is_beyond = self.keys.shrink_to(recent, LOOKED_AT_ONCE, |entry| {

@@ -72,6 +72,7 @@ impl<K: Hash + Eq + Clone + Debug, V> RowCache<K, V> {
         })
     }
 
+    #[inline]
     pub(super) fn get(&self, key: &K) -> Option<&V> {
         self.at(key, self.last.get()).or_else(|| self.seek(key)).map(|kept| &kept.value)
     }
@@ -82,10 +83,13 @@ impl<K: Hash + Eq + Clone + Debug, V> RowCache<K, V> {
     }
 
     /// Whether it is here. Then it stays a while longer.
+    #[inline]
     pub(super) fn renew(&self, key: &K) -> bool {
-        self.seek(key).inspect(|kept| kept.used.set(true)).is_some()
+        let found = self.at(key, self.last.get()).or_else(|| self.seek(key));
+        found.inspect(|kept| kept.used.set(true)).is_some()
     }
 
+    #[inline]
     pub(super) fn recalled(&self, key: &K) -> &V {
         self.get(key).unwrap_or_else(|| panic!("{key:?} was not recalled"))
     }
@@ -95,16 +99,20 @@ impl<K: Hash + Eq + Clone + Debug, V> RowCache<K, V> {
     }
 
     /// Keeps a value that points to `bytes` more.
+    #[inline]
     pub(super) fn keep(&mut self, key: &K, value: V, bytes: usize) {
+        let Some(kept) = self.row_mut(key) else { return self.add(key, value, bytes) };
+        let bytes = (Self::PLACE_BYTES + bytes) as u32;
+        kept.value = value;
+        kept.used.set(false);
+        let before = std::mem::replace(&mut kept.bytes, bytes);
+        self.bytes = self.bytes + u64::from(bytes) - u64::from(before);
+    }
+
+    /// As [`Self::keep`], for a key that is not here.
+    pub(super) fn add(&mut self, key: &K, value: V, bytes: usize) {
         let bytes = (Self::PLACE_BYTES + bytes) as u32;
         self.bytes += u64::from(bytes);
-        if let Some(kept) = self.row_mut(key) {
-            kept.value = value;
-            kept.used.set(false);
-            let before = std::mem::replace(&mut kept.bytes, bytes);
-            self.bytes -= u64::from(before);
-            return;
-        }
         let (hash, used) = (self.hash(key), Cell::new(false));
         let number = self.queue.push(CachedRow { key: key.clone(), value, hash, bytes, used });
         self.table.insert_unique(widened(hash), RowHandle { hash, number }, |it| widened(it.hash));

@@ -88,7 +88,7 @@ pub(super) fn marks_of_key(state: &KeyState) -> [(Table, bool); 2] {
 
 /// The key that a row is about.
 pub fn key_of(row: Row<'_>) -> Result<Key, MalformedEntry> {
-    Key::from_stored(Bytes::copy_from_slice(row.name())).ok_or(MalformedEntry("key"))
+    Key::from_stored(row.name()).ok_or(MalformedEntry("key"))
 }
 
 pub fn payload_name(payload: PayloadId) -> [u8; 16] {
@@ -196,8 +196,9 @@ fn put_key(out: &mut Vec<u8>, key: &Key) {
 }
 
 fn key(fields: &mut Fields<'_>) -> Result<Key, MalformedEntry> {
-    let stored = [fields.take(KEY_PREFIX_BYTES)?, fields.counted()?].concat();
-    Key::from_stored(stored.into()).ok_or(MalformedEntry("key"))
+    let mut stored = Subject::from(fields.take(KEY_PREFIX_BYTES)?);
+    stored.extend_from_slice_copy(fields.counted()?);
+    Key::from_stored(&stored).ok_or(MalformedEntry("key"))
 }
 
 fn put_place(out: &mut Vec<u8>, place: &PayloadLocation) {

@@ -36,7 +36,7 @@ fn append(journal: &Rc<SimJournal>, life: u64, bytes: usize) -> u64 {
     let reserved = journal.try_reserve(2, bytes).expect("the journal is well");
     let mut mutation = Mutation::default();
     mutation.push(&Entry::Start { life });
-    let key = crate::units::Key::from_stored(Bytes::from_static(&[1; 9])).expect("a key");
+    let key = crate::units::Key::from_stored(&[1; 9]).expect("a key");
     mutation.push(&Entry::KeySet { key, state: Bytes::from(vec![0; bytes]) });
     journal.append(reserved.expect("there is room"), mutation, true)
 }

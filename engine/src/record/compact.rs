@@ -14,6 +14,8 @@ use crate::units::{Incarnation, OperationId};
 const WORDS: [usize; 4] = [0, 92, 72, 88];
 /// The same offsets in a layout: codec and shards; unit; set and part; original length.
 const LAYOUT_WORDS: [usize; 4] = [24, 28, 32, 36];
+/// Most records are shorter, and are decoded on the stack.
+const USUAL_BYTES: usize = 384;
 const WRONG: MalformedEntry = MalformedEntry("record");
 
 impl Record {
@@ -72,8 +74,11 @@ impl Record {
         let layouts_end = layouts_at + usize::from(payloads) * PAYLOAD_BYTES;
         let layouts = (layouts_at..layouts_end).step_by(PAYLOAD_BYTES);
         let length = layouts_end + usize::from(checksums) + tail.len();
-        let mut bytes = Vec::with_capacity(length);
-        bytes.resize(layouts_end, 0);
+        let (mut short, mut long) = ([0; USUAL_BYTES], Vec::new());
+        let bytes = short.get_mut(..length).unwrap_or_else(|| {
+            long.resize(length, 0);
+            &mut long
+        });
         bytes[HEADER_BYTES..layouts_at].copy_from_slice(origin);
         let out = &mut bytes[..];
         mix(out, 4, (length as u32).to_le_bytes());
@@ -98,13 +103,16 @@ impl Record {
         let operation = fields.u128()?.to_le_bytes();
         layouts.chain([8, 24]).for_each(|at| mix(out, at, operation));
         mix(out, 56, fields.id()?.to_le_bytes());
-        bytes.extend_from_slice(fields.take(checksums.into())?);
-        bytes.extend_from_slice(tail);
-        Self::decode(bytes.into()).map_err(|_| WRONG)
+        let (checksums, rest) = bytes[layouts_end..].split_at_mut(checksums.into());
+        checksums.copy_from_slice(fields.take(checksums.len())?);
+        rest.copy_from_slice(tail);
+        Self::decode(bytes).map_err(|_| WRONG)
     }
 }
 
 /// XORs `with` into the bytes at `at`, which start as zeros.
+#[inline]
 fn mix<const N: usize>(bytes: &mut [u8], at: usize, with: [u8; N]) {
-    bytes[at..at + N].iter_mut().zip(with).for_each(|(byte, other)| *byte ^= other);
+    let field: &mut [u8; N] = bytes[at..].first_chunk_mut().expect("the record has the field");
+    *field = std::array::from_fn(|byte| field[byte] ^ with[byte]);
 }

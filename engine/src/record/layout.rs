@@ -39,7 +39,11 @@ impl Layout {
     /// The shard that the drive at `position` holds, if it holds one.
     #[inline]
     pub fn shard_of(&self, position: u8) -> Option<usize> {
-        self.order[..self.shards()].iter().position(|&drive| drive == position)
+        const ONES: u128 = u128::MAX / 0xff;
+        // Compares all positions at once: the lowest byte that is zero is the lowest that borrows.
+        let differences = u128::from_le_bytes(self.order) ^ (ONES * u128::from(position));
+        let zeros = differences.wrapping_sub(ONES) & !differences & (ONES << 7);
+        Some(zeros.trailing_zeros() as usize / 8).filter(|shard| *shard < self.shards())
     }
     pub fn drive_of(&self, shard: usize) -> DriveIndex {
         DriveIndex(self.order[..self.shards()][shard])

@@ -36,7 +36,7 @@ fn sample() -> Fields {
 #[test]
 fn a_record_round_trips() {
     let record = Record::encode(&sample());
-    let again = Record::decode(record.bytes().clone()).expect("decodes");
+    let again = Record::decode(record.bytes()).expect("decodes");
     assert_eq!(again.fields(), sample());
 }
 
@@ -53,11 +53,11 @@ fn a_lineage_round_trips_and_leaves_the_other_fields_unchanged() {
         };
         let plain = Record::encode(&sample());
         let record = plain.with_lineage(Some(lineage));
-        let again = Record::decode(record.bytes().clone()).expect("decodes");
+        let again = Record::decode(record.bytes()).expect("decodes");
         assert_eq!(again.fields(), Fields { lineage: Some(lineage), ..sample() });
         assert_eq!(record.with_lineage(None), plain);
         for length in 0..record.bytes().len() {
-            assert!(Record::decode(record.bytes().slice(..length)).is_err());
+            assert!(Record::decode(&record.bytes()[..length]).is_err());
         }
     }
 }
@@ -66,7 +66,7 @@ fn a_lineage_round_trips_and_leaves_the_other_fields_unchanged() {
 fn bytes_that_are_no_record_are_refused() {
     let record = Record::encode(&sample());
     for length in 0..record.bytes().len() {
-        assert!(Record::decode(record.bytes().slice(..length)).is_err());
+        assert!(Record::decode(&record.bytes()[..length]).is_err());
     }
     for (at, wrong) in [
         (0, 9),
@@ -87,7 +87,7 @@ fn bytes_that_are_no_record_are_refused() {
     ] {
         let mut bytes = record.bytes().to_vec();
         bytes[at] = wrong;
-        assert!(Record::decode(bytes.into()).is_err(), "byte {at} set to {wrong}");
+        assert!(Record::decode(&bytes).is_err(), "byte {at} set to {wrong}");
     }
 }
 
@@ -96,7 +96,7 @@ fn the_original_length_of_a_payload_has_40_bits() {
     for (at, value, length) in [(27, 1, 1 << 32), (39, 128, 1 << 31)] {
         let mut bytes = Record::encode(&sample()).bytes().to_vec();
         bytes[96 + at] = value;
-        let record = Record::decode(bytes.into()).expect("a compressed payload");
+        let record = Record::decode(&bytes).expect("a compressed payload");
         assert_eq!(record.fields().payloads[0].original_bytes, length);
     }
 }
@@ -132,7 +132,7 @@ fn an_extension_round_trips_and_moves_no_other_field() {
     let plain = Record::encode(&sample());
     for (number, extension) in extensions().enumerate() {
         let fields = Fields { extension, ..sample() };
-        let record = Record::decode(Record::encode(&fields).bytes().clone()).expect("decodes");
+        let record = Record::decode(Record::encode(&fields).bytes()).expect("decodes");
         assert_eq!(record.fields(), fields);
         assert_eq!(record.format(), if number == 0 { 1 } else { 2 });
         assert_eq!(record.is_pending(), number >= 128);
@@ -149,7 +149,7 @@ fn the_decoder_ignores_no_bit_of_a_record() {
         for bit in 0..record.bytes().len() * 8 {
             let mut bytes = record.bytes().to_vec();
             bytes[bit / 8] ^= 1 << (bit % 8);
-            if let Ok(other) = Record::decode(bytes.into()) {
+            if let Ok(other) = Record::decode(&bytes) {
                 assert!(Record::encode(&other.fields()) == other, "bit {bit}");
             }
         }
@@ -169,7 +169,7 @@ fn values_reserved_for_later_releases_are_refused() {
     ] {
         let mut bytes = record.bytes().to_vec();
         bytes[at] = later;
-        assert_eq!(Record::decode(bytes.into()), Err(Malformed(what)));
+        assert_eq!(Record::decode(&bytes), Err(Malformed(what)));
     }
 }
 

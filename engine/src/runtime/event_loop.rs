@@ -69,8 +69,8 @@ impl Core {
             waiters: DoorbellWaiters::new(Arc::clone(&doorbell)),
             tasks: Tasks::new(id, backend, Arc::clone(&doorbell)),
             doorbell,
+            rings: Rings::new(backend, Rc::clone(&reactor)),
             reactor,
-            rings: Rings::new(backend),
             idle_points: IdlePoints::default(),
             arena,
             random: Generator::from_kernel()?,
@@ -104,11 +104,12 @@ impl Core {
         if is_busy {
             let now = timer::now();
             if now < *poll_due && !self.idle_points.is_overdue(now) {
-                return;
+                return self.rings.submit_core_reads();
             }
         }
         let has_rung = self.reactor.poll(!is_busy && !self.idle_points.is_awaited());
         self.doorbell.beat();
+        self.rings.end_core_reads();
         if has_rung {
             self.answer();
         }

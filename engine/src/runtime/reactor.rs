@@ -1,8 +1,8 @@
 //! Waits for a core's sockets, timers and doorbell, all in one system call.
 //!
-//! The reactor reports only readiness. Sockets are read and written by non-blocking system calls,
-//! so the kernel never holds a task's memory and every wait can be dropped. No file is given to
-//! it: a submission for a file can block, so drives have [their own threads](super::ring).
+//! Of sockets, the reactor reports only readiness. They are read and written by non-blocking system
+//! calls, so the kernel never holds a task's memory and every wait can be dropped. A submission for a
+//! file can block, so [a drive](super::ring) gives it only the reads that cannot.
 //!
 //! [`Poller`] is the only part that depends on the backend.
 
@@ -73,6 +73,33 @@ impl Reactor {
 
     pub(super) fn current() -> Rc<Self> {
         CURRENT.with_borrow(Weak::upgrade).expect("sockets are used on a core")
+    }
+
+    /// Queues a read of a file for the next poll. [`Self::next_read`] returns its result with `number`.
+    ///
+    /// # Safety
+    /// The read's memory and descriptor stay valid until then.
+    pub(super) unsafe fn queue_read(&self, read: io_uring::squeue::Entry, number: u32) {
+        let Poller::Uring(poller) = &mut *self.poller.borrow_mut() else {
+            unreachable!("only io_uring reads files");
+        };
+        // SAFETY: both have this function's contract.
+        unsafe { poller.queue_read(read, number) };
+    }
+
+    /// Submits the queued reads without polling.
+    pub(super) fn submit_reads(&self) {
+        if let Poller::Uring(poller) = &mut *self.poller.borrow_mut() {
+            poller.submit_reads();
+        }
+    }
+
+    /// A read that a poll has found complete, with its length or negated error number.
+    pub(super) fn next_read(&self) -> Option<(u32, i32)> {
+        match &mut *self.poller.borrow_mut() {
+            Poller::Uring(poller) => poller.next_read(),
+            Poller::Epoll(_) => None,
+        }
     }
 
     /// Wakes the tasks whose sockets are ready, and then those whose timers are due. If `may_sleep`,

@@ -1,6 +1,6 @@
 //! The core's table of one drive's queued and in-flight operations, and of the memory that the
-//! kernel uses for them. The drive's own [`threads`] make the calls; the core makes no system
-//! call on a drive's file system, so none can block it.
+//! kernel uses for them. The drive's own [`threads`] make every call that could block the core.
+//! Only the first attempt at a read may be one of the [`core_reads`].
 //!
 //! Invariants
 //! - Memory that the kernel may touch (a buffer, a path, a result structure) belongs to the
@@ -15,6 +15,8 @@
 //!   therefore cannot be reopened, here or in another process, while an old write may still land.
 
 mod call;
+mod core_reads;
+mod device_queue;
 mod operation;
 mod submitter;
 mod threads;
@@ -34,6 +36,10 @@ use std::{io, thread};
 use super::backend::Backend;
 use super::blocking::on_thread;
 use super::doorbell::{Doorbell, DoorbellWaiters};
+use super::reactor::Reactor;
+use call::Call;
+use core_reads::CoreReads;
+use device_queue::DeviceQueue;
 use operation::{Slot, Step, length_u32};
 use threads::{AT_ONCE_MAX, DriveThreads, PendingWakeups};
 
@@ -55,6 +61,8 @@ pub(super) struct Ring {
 
 struct Table {
     threads: DriveThreads,
+    /// `None` if only the threads may read.
+    device: Option<CoreAccess>,
     wakeups: Rc<PendingWakeups>,
     slots: Vec<Option<Slot>>,
     free: Vec<u32>,
@@ -67,12 +75,24 @@ struct Table {
     closed: bool,
     /// Operations begun so far.
     begun: u64,
+    #[cfg(test)]
+    thread_calls: u64,
     /// Tasks that look again when an operation ends.
     watching: Vec<Waker>,
     /// The ring of this table while operations are in flight.
     kept: Option<Rc<Ring>>,
     /// To be woken at the end of a turn.
     woken: Vec<Waker>,
+}
+
+/// What the core needs to read a file itself.
+struct CoreAccess {
+    queue: DeviceQueue,
+    reads: Rc<CoreReads>,
+    ring: Weak<Ring>,
+    file: RawFd,
+    /// The kernel has refused such a read for good.
+    is_unsupported: bool,
 }
 
 impl Ring {
@@ -95,22 +115,46 @@ impl Ring {
                 Err(error) => return drop(report.send(Ok(Err(error)))),
             };
             let descriptor = file.as_raw_fd();
+            let queue = (backend == Backend::IoUring).then(|| DeviceQueue::of(&file)).flatten();
             let (threads, serve) = match DriveThreads::new(backend, file, home) {
                 Ok(made) => made,
                 Err(error) => return drop(report.send(Err(error))),
             };
             // Where nobody waits any more, the handle is dropped and this thread ends.
-            drop(report.send(Ok(Ok((threads, descriptor, facts)))));
+            drop(report.send(Ok(Ok((threads, descriptor, queue, facts)))));
             serve();
         });
-        Ok(opened.await??.map(|(threads, file, facts)| {
+        Ok(opened.await??.map(|(threads, file, queue, facts)| {
             let ring = Rc::new(Self {
                 file,
                 table: RefCell::new(Table::new(threads, Rc::clone(&rings.wakeups))),
             });
             rings.all.borrow_mut().push(Rc::downgrade(&ring));
+            if let Some(queue) = queue {
+                ring.allow_core_reads(rings, queue);
+            }
             (ring, facts)
         }))
+    }
+
+    fn allow_core_reads(self: &Rc<Self>, rings: &Rings, queue: DeviceQueue) {
+        let (reads, ring, file) = (Rc::clone(&rings.reads), Rc::downgrade(self), self.file);
+        let access = CoreAccess { queue, reads, ring, file, is_unsupported: false };
+        self.table.borrow_mut().device = Some(access);
+    }
+
+    /// Has the core read any file, while fewer than `depth / 2` operations are in flight. Returns
+    /// whether the backend can.
+    #[cfg(test)]
+    pub(super) fn force_core_reads(self: &Rc<Self>, rings: &Rings, depth: u32) -> bool {
+        let queue = DeviceQueue::with_limits(depth, 1 << 20);
+        (rings.backend == Backend::IoUring).then(|| self.allow_core_reads(rings, queue)).is_some()
+    }
+
+    /// The calls that went to the drive's threads so far.
+    #[cfg(test)]
+    pub(super) fn thread_calls(&self) -> u64 {
+        self.table.borrow().thread_calls
     }
 
     /// The descriptor of the file, for as long as the ring is held.
@@ -152,10 +196,11 @@ impl Ring {
         table.slots.iter().flatten().filter(|slot| slot.result.is_none()).count()
     }
 
-    /// Takes in what the kernel answered.
-    fn turn(&self) {
+    /// Has `take_results` end operations, begins those that waited for them, and wakes their tasks.
+    fn update(&self, take_results: impl FnOnce(&mut Table)) {
         let mut table = self.table.borrow_mut();
-        table.turn();
+        take_results(&mut table);
+        table.hand_over();
         let kept = if table.in_flight == 0 { table.kept.take() } else { None };
         wake(table);
         drop(kept);
@@ -197,6 +242,9 @@ impl Drop for Ring {
 
 /// Wakes those whose operations ended, who may begin others at once.
 fn wake(mut table: RefMut<'_, Table>) {
+    if table.woken.is_empty() {
+        return;
+    }
     let woken = std::mem::take(&mut table.woken);
     drop(table);
     woken.into_iter().for_each(Waker::wake);
@@ -207,11 +255,23 @@ pub(super) struct Rings {
     backend: Backend,
     all: RefCell<Vec<Weak<Ring>>>,
     wakeups: Rc<PendingWakeups>,
+    reads: Rc<CoreReads>,
 }
 
 impl Rings {
-    pub(super) fn new(backend: Backend) -> Self {
-        Self { backend, all: RefCell::default(), wakeups: Rc::default() }
+    pub(super) fn new(backend: Backend, reactor: Rc<Reactor>) -> Self {
+        let reads = Rc::new(CoreReads::new(reactor));
+        Self { backend, all: RefCell::default(), wakeups: Rc::default(), reads }
+    }
+
+    /// Submits the core's own reads now, instead of with the next poll of the reactor.
+    pub(super) fn submit_core_reads(&self) {
+        self.reads.submit();
+    }
+
+    /// Ends the core's own reads whose results the reactor has collected.
+    pub(super) fn end_core_reads(&self) {
+        self.reads.deliver();
     }
 
     /// Wakes the sleeping threads of the drives that were given operations.
@@ -228,7 +288,7 @@ impl Rings {
                 self.all.borrow_mut().swap_remove(index);
                 continue;
             };
-            ring.turn();
+            ring.update(Table::take_thread_results);
             index += 1;
         }
     }
@@ -244,6 +304,7 @@ impl Rings {
             self.wake_threads();
             thread::sleep(RING_CLOSE_POLL_INTERVAL);
             doorbell.beat();
+            self.reads.poll();
             self.turn();
             let before = std::mem::replace(&mut left, in_flight());
             silent =
@@ -262,6 +323,7 @@ impl Table {
     fn new(threads: DriveThreads, wakeups: Rc<PendingWakeups>) -> Self {
         Self {
             threads,
+            device: None,
             wakeups,
             slots: Vec::new(),
             free: Vec::new(),
@@ -271,6 +333,8 @@ impl Table {
             line: VecDeque::new(),
             closed: false,
             begun: 0,
+            #[cfg(test)]
+            thread_calls: 0,
             watching: Vec::new(),
             kept: None,
             woken: Vec::new(),
@@ -320,23 +384,51 @@ impl Table {
     fn hand_over(&mut self) {
         while self.in_flight < AT_ONCE_MAX {
             let Some(id) = self.backlog.pop_front() else { return };
-            let call = self.slot(id).call();
-            // SAFETY: all memory that the call points to is owned by the slot, which stays in the
-            // table, and does not move, until the answer was taken in.
-            unsafe { self.threads.hand_over(id, call, &self.wakeups) };
+            let slot = self.slots[id as usize].as_mut().expect("the slot of a known operation");
+            let call = slot.call();
             self.in_flight += 1;
+            let access = self.device.as_ref().filter(|it| it.queue.begin(slot.length_bytes()));
+            let access = access.filter(|it| slot.is_first_attempt() && !it.is_unsupported);
+            // SAFETY: all memory that the call points to is owned by the slot, which stays in the
+            // table, and does not move, until the result was taken in. Until then the ring keeps
+            // itself, and with that the file open.
+            unsafe {
+                if let (Some(it), Call::Read { offset, into, length }) = (access, call) {
+                    it.reads.queue((it.ring.clone(), id), (it.file, offset), (into, length));
+                    continue;
+                }
+                self.threads.hand_over(id, call, &self.wakeups);
+            }
+            #[cfg(test)]
+            {
+                self.thread_calls += 1;
+            }
         }
     }
 
-    fn turn(&mut self) {
-        while let Some((id, answer)) = self.threads.answer() {
-            self.in_flight -= 1;
-            match self.slot(id).step(answer) {
-                Step::Again => self.backlog.push_back(id),
-                Step::Ended(result) => self.end(id, result),
-            }
+    fn take_thread_results(&mut self) {
+        while let Some((id, result)) = self.threads.answer() {
+            self.take_result(id, result);
         }
-        self.hand_over();
+    }
+
+    /// A read that would have had to wait is repeated by a thread.
+    fn take_core_result(&mut self, id: u32, result: i32) {
+        let is_unsupported = result == -libc::EOPNOTSUPP;
+        self.device.as_mut().expect("the core has read").is_unsupported |= is_unsupported;
+        self.take_result(id, if is_unsupported { -libc::EAGAIN } else { result });
+    }
+
+    fn take_result(&mut self, id: u32, result: i32) {
+        self.in_flight -= 1;
+        let bytes = self.slot(id).length_bytes();
+        if let Some(access) = &self.device {
+            access.queue.end(bytes);
+        }
+        match self.slot(id).step(result) {
+            Step::Again => self.backlog.push_back(id),
+            Step::Ended(result) => self.end(id, result),
+        }
     }
 
     fn end(&mut self, id: u32, result: Result<(), i32>) {

@@ -7,7 +7,7 @@
 use std::cmp::Ordering;
 
 use super::Row;
-use super::leaf::shared;
+use super::order::{compare, shared};
 
 /// Beyond either it is halved.
 const ROWS_MAX: usize = 48;
@@ -39,7 +39,8 @@ struct RowPosition {
 }
 
 fn initials(rest: &[u8]) -> u32 {
-    u32::from_be_bytes(std::array::from_fn(|at| rest.get(at).copied().unwrap_or(0)))
+    let padded = || std::array::from_fn(|at| rest.get(at).copied().unwrap_or(0));
+    u32::from_be_bytes(rest.first_chunk().copied().unwrap_or_else(padded))
 }
 
 fn spare(rows: usize) -> usize {
@@ -72,17 +73,18 @@ impl Bundle {
     /// The number of the row of `subject`, or that which it would get.
     pub(super) fn find(&self, subject: &[u8]) -> Result<usize, usize> {
         let (beginning, rest) = subject.split_at(self.shared.min(subject.len()));
-        match beginning.cmp(&self.bytes[..self.shared]) {
+        match compare(beginning, &self.bytes[..self.shared]) {
             Ordering::Less => return Err(0),
             Ordering::Greater => return Err(self.rows()),
             Ordering::Equal => {}
         }
         let own = initials(rest);
-        let from = self.spots.partition_point(|spot| spot.initials < own);
-        let alike = self.spots[from..].iter().take_while(|spot| spot.initials == own).count();
-        let order = |spot: &RowPosition| spot.row(&self.bytes).subject.cmp(subject);
-        let found = self.spots[from..from + alike].binary_search_by(order);
-        found.map(|number| from + number).map_err(|number| from + number)
+        let order = |spot: &RowPosition| {
+            let subject =
+                || &self.bytes[spot.at as usize..][self.shared..spot.subject_bytes.into()];
+            spot.initials.cmp(&own).then_with(|| compare(subject(), rest))
+        };
+        self.spots.binary_search_by(order)
     }
 
     /// Has the processor fetch all of it side by side, rather than row by row.
@@ -97,8 +99,9 @@ impl Bundle {
         if self.bytes.len() + length > self.bytes.capacity() {
             *self = self.packed(&self.spots, length);
         }
-        if !row.subject.starts_with(&self.bytes[..self.shared]) {
-            self.share(shared(row.subject, &self.bytes[..self.shared]));
+        let common = shared(row.subject, &self.bytes[..self.shared]);
+        if common < self.shared {
+            self.share(common);
         }
         let spot = RowPosition {
             initials: initials(&row.subject[self.shared..]),

@@ -5,8 +5,12 @@
 //! cache size.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::hash::BuildHasherDefault;
 use std::ops::Range;
 use std::rc::{Rc, Weak};
+
+use ahash::AHasher;
+use hashbrown::HashMap;
 
 use super::page::Page;
 use super::piece::{Pages, Piece};
@@ -27,13 +31,14 @@ fn weight(piece: &Piece, block: u32, page: &Page) -> u64 {
 /// The pages of one piece that are in memory.
 #[derive(Default, Debug)]
 pub(super) struct CachedPages {
-    pages: BTreeMap<u32, Rc<Page>>,
+    pages: HashMap<u32, Rc<Page>, BuildHasherDefault<AHasher>>,
     /// The balances of its leaves, by block ([`super::skip`]). Cached as long as the index block.
     balances: Box<[i16]>,
     pub(super) is_retired: bool,
 }
 
 impl CachedPages {
+    #[inline]
     pub(super) fn get(&self, block: u32) -> Option<Rc<Page>> {
         let page = self.pages.get(&block)?;
         page.used.set(true);
@@ -169,6 +174,9 @@ impl ClockQueue {
             self.order.push_back((weak, block));
         } else if let Some(page) = pages.remove(&block) {
             self.count_out(weight(&piece, block, &page));
+            if pages.capacity() > 4 * pages.len() {
+                pages.shrink_to(2 * pages.len());
+            }
             if block == piece.leaves_end {
                 *balances = Box::default();
             }

@@ -1,5 +1,5 @@
 //! Blocked Bloom filters over the subjects of a piece. A subject's eight bits lie within 64 bytes,
-//! so a probe reads one page at any filter size.
+//! so a probe reads one page at any filter size. A memtable has a smaller kind, [`GrowingFilter`].
 
 use super::page::{BODY_BYTES, Page};
 
@@ -56,5 +56,59 @@ impl Probe {
             let bit = (self.hash >> (6 * word)) as usize % 64;
             (self.line * LINE_BYTES + 8 * word + bit / 8, 1 << (bit % 8))
         })
+    }
+}
+
+/// A filter in memory for an unknown number of subjects. A subject's four bits lie in one word. A
+/// full level is followed by a larger one, so nothing is ever hashed again.
+#[derive(Default)]
+pub(super) struct GrowingFilter {
+    levels: Vec<Box<[u64]>>,
+    /// The subjects that the last level still takes.
+    room: usize,
+}
+
+impl GrowingFilter {
+    const FIRST_WORDS: usize = 32;
+    const GROWTH: usize = 4;
+    const SUBJECTS_PER_WORD: usize = 4;
+
+    pub(super) fn add(&mut self, hash: u64) {
+        if self.room == 0 {
+            let words = Self::FIRST_WORDS * Self::GROWTH.pow(self.levels.len() as u32);
+            self.levels.push(vec![0; words].into());
+            self.room = words * Self::SUBJECTS_PER_WORD;
+        }
+        self.room -= 1;
+        let level = self.levels.last_mut().expect("a level has room");
+        level[Self::word(level, hash)] |= Self::bits(hash);
+    }
+
+    #[inline]
+    pub(super) fn may_have(&self, hash: u64) -> bool {
+        let bits = Self::bits(hash);
+        self.levels.iter().any(|level| level[Self::word(level, hash)] & bits == bits)
+    }
+
+    fn word(level: &[u64], hash: u64) -> usize {
+        (hash >> 32) as usize & (level.len() - 1)
+    }
+
+    fn bits(hash: u64) -> u64 {
+        (0..4).fold(0, |bits, number| bits | 1 << (hash >> (6 * number) & 63))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_growing_filter_has_all_its_subjects_and_few_others() {
+        let (mut filter, hash) = (GrowingFilter::default(), |it: u32| hash(1, &it.to_le_bytes()));
+        (0..50_000).for_each(|number| filter.add(hash(number)));
+        assert!((0..50_000).all(|number| filter.may_have(hash(number))));
+        let passed = (50_000..100_000).filter(|number| filter.may_have(hash(*number))).count();
+        assert!(passed < 2_000, "{passed} of 50,000 pass");
     }
 }

@@ -2,8 +2,13 @@
 //! row. Every sixteenth row is a restart point stored in full. The page ends with their offsets,
 //! for binary search.
 
+use std::borrow::Cow;
+use std::ops::Range;
 use std::rc::Rc;
 
+use smallvec::SmallVec;
+
+use super::order::{compare, shared};
 use super::page::Page;
 use super::{Row, Table};
 use crate::encoding::{Fields, MalformedEntry, put_length_prefixed, put_number, read_u32};
@@ -81,13 +86,6 @@ impl Writer {
     }
 }
 
-/// The length of the common prefix.
-pub(super) fn shared(one: &[u8], other: &[u8]) -> usize {
-    let words = one.as_chunks::<8>().0.iter().zip(other.as_chunks::<8>().0);
-    let same = 8 * words.take_while(|(one, other)| one == other).count();
-    same + one[same..].iter().zip(&other[same..]).take_while(|(one, other)| one == other).count()
-}
-
 /// The end of the rows in a body, and the offsets of its restart points.
 fn parts(body: &[u8]) -> Result<(usize, &[[u8; 4]]), MalformedEntry> {
     let count_at = body.len().checked_sub(4).ok_or(WRONG)?;
@@ -131,6 +129,77 @@ pub(super) fn may_have(leaf: &Rc<Page>, salt: u64, hash: u64) -> Result<bool, Ma
     Ok(hashes.binary_search(&(hash as u16)).is_ok())
 }
 
+/// The rows from the last restart point that is not after `subject`, or else all.
+fn rows_from_restart(body: &[u8], subject: &[u8]) -> Result<Range<usize>, MalformedEntry> {
+    let (end, mut wholes) = parts(body)?;
+    let mut start = 0;
+    while !wholes.is_empty() {
+        let middle = wholes.len() / 2;
+        let at = u32::from_le_bytes(wholes[middle]) as usize;
+        // A restart point begins with a zero, the length of its shared prefix.
+        let whole = Fields::of(body.get(at + 1..end).ok_or(WRONG)?).counted()?;
+        if compare(whole, subject).is_le() {
+            (start, wholes) = (at, &wholes[middle + 1..]);
+        } else {
+            wholes = &wholes[..middle];
+        }
+    }
+    Ok(start..end)
+}
+
+/// The first row that is not before a subject.
+pub(super) struct Found<'a> {
+    /// Whether it has that subject.
+    pub(super) is_equal: bool,
+    pub(super) value: Option<Cow<'a, [u8]>>,
+}
+
+/// Searches a page whose last row is not before `subject`. Unlike a [`Cursor`], it does not assemble
+/// the rows that it passes.
+pub(super) fn find<'a>(page: &'a Page, subject: &[u8]) -> Result<Found<'a>, MalformedEntry> {
+    let mut fields = Fields::of(&page.body()[rows_from_restart(page.body(), subject)?]);
+    // The parts of the current value, with their offsets in it.
+    let mut parts: SmallVec<(usize, &[u8]), ROWS_APART> = SmallVec::new();
+    // The length of the prefix that the previous row has in common with `subject`.
+    let (mut matched, mut subject_bytes, mut value_bytes) = (0, 0, 0);
+    loop {
+        let (of_subject, suffix): (usize, _) = (fields.number()?, fields.counted()?);
+        let (flags, value): (usize, _) = (fields.number()?, fields.counted()?);
+        let of_value = flags >> FLAG_BITS;
+        if of_subject > subject_bytes || of_value > value_bytes {
+            return Err(WRONG);
+        }
+        (subject_bytes, value_bytes) = (of_subject + suffix.len(), of_value + value.len());
+        while parts.last().is_some_and(|(offset, _)| *offset >= of_value) {
+            parts.pop();
+        }
+        parts.push((of_value, value));
+        if of_subject > matched {
+            // The row has the byte by which the previous one is before `subject`.
+            continue;
+        }
+        let same = shared(suffix, &subject[of_subject..]);
+        matched = of_subject + same;
+        let order = suffix.get(same).cmp(&subject.get(matched));
+        if order.is_ge() {
+            let value = (flags & GONE == 0).then(|| assemble(&parts, value_bytes));
+            return Ok(Found { is_equal: order.is_eq(), value });
+        }
+    }
+}
+
+fn assemble<'a>(parts: &[(usize, &'a [u8])], bytes: usize) -> Cow<'a, [u8]> {
+    if let [(_, whole)] = parts {
+        return Cow::Borrowed(whole);
+    }
+    let mut value = Vec::with_capacity(bytes.max(ROW_BYTES));
+    for (offset, part) in parts {
+        value.truncate(*offset);
+        value.extend_from_slice(part);
+    }
+    Cow::Owned(value)
+}
+
 /// A position among the rows of a page.
 pub struct Cursor {
     page: Rc<Page>,
@@ -146,19 +215,7 @@ pub struct Cursor {
 impl Cursor {
     /// At the first row that is not before `subject`.
     pub fn seek(page: Rc<Page>, subject: &[u8]) -> Result<Self, MalformedEntry> {
-        let body = page.body();
-        let (end, mut wholes) = parts(body)?;
-        let mut next = 0;
-        while !wholes.is_empty() {
-            let middle = wholes.len() / 2;
-            let at = u32::from_le_bytes(wholes[middle]) as usize;
-            // A restart point begins with a zero, the length of its shared prefix.
-            if Fields::of(body.get(at + 1..end).ok_or(WRONG)?).counted()? <= subject {
-                (next, wholes) = (at, &wholes[middle + 1..]);
-            } else {
-                wholes = &wholes[..middle];
-            }
-        }
+        let Range { start: next, end } = rows_from_restart(page.body(), subject)?;
         let room = || Vec::with_capacity(ROW_BYTES);
         let mut cursor = Self { page, next, end, subject: room(), value: room(), flags: 0 };
         cursor.pass()?;
@@ -175,6 +232,10 @@ impl Cursor {
             value: (self.flags & GONE == 0).then_some(&self.value),
             shadows: self.flags & SHADOWS != 0,
         })
+    }
+
+    pub(super) fn into_page(self) -> Rc<Page> {
+        self.page
     }
 
     /// The sum of the balances of the rows up to and including the current one.
@@ -202,5 +263,34 @@ impl Cursor {
         (self.flags, self.next) = (flags, self.end - fields.rest().len());
         let table = self.subject.first().filter(|table| usize::from(**table) < Table::ALL.len());
         table.map(drop).ok_or(WRONG)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+    use crate::sim::Prng;
+
+    #[test]
+    fn a_search_finds_the_first_row_that_is_not_before_its_subject() {
+        let mut prng = Prng::new(1);
+        let mut bytes = || -> Vec<u8> {
+            let name = (0..prng.index(14)).map(|_| [0, 0, 0, 1, 255][prng.index(5)]);
+            std::iter::once(0).chain(name).collect()
+        };
+        let value = |bytes: Vec<u8>| (bytes.len() != 5).then(|| bytes[1..].to_vec());
+        let rows: BTreeMap<_, _> = (0..400).map(|_| (bytes(), value(bytes()))).collect();
+        let mut writer = Writer::default();
+        for (subject, value) in &rows {
+            writer.push(Row { subject, value: value.as_deref(), shadows: false }, usize::MAX);
+        }
+        let page = writer.end();
+        for subject in rows.keys().cloned().chain((0..2_000).map(|_| bytes())) {
+            let found = find(&page, &subject).ok().map(|it| (it.is_equal, it.value.map(Vec::from)));
+            let first = rows.range(subject.clone()..).next();
+            assert_eq!(found, first.map(|(first, value)| (*first == subject, value.clone())));
+        }
     }
 }

@@ -3,10 +3,11 @@
 //! Invariant: a row is in the first bundle of its table whose bound is not less than its subject.
 //! The last bundle's bound exceeds all subjects of the table, and only that bundle may be empty.
 
-use std::cmp::Ordering;
-use std::collections::{BTreeMap, btree_map};
+use std::cell::Cell;
 
 use super::bundle::Bundle;
+use super::filter::GrowingFilter;
+use super::order::compare;
 use super::{Row, Subject, Table};
 
 /// The memory overhead of a row: its position entry, spare capacity, its share of the bundle, and allocator rounding.
@@ -14,8 +15,10 @@ pub const ROW_BYTES: u64 = 112;
 
 #[derive(Default)]
 pub struct Memtable {
-    /// One map per table, so that the small tables, whose rows change often, are fast to search.
-    tables: [BTreeMap<Bound, Bundle>; Table::ALL.len()],
+    /// One list per table, so that the small tables, whose rows change often, are fast to search.
+    tables: [Bundles; Table::ALL.len()],
+    /// Most lookups are for subjects that a memtable lacks.
+    filter: GrowingFilter,
     /// The total bytes of subjects and values.
     bytes: u64,
     rows: u64,
@@ -26,7 +29,7 @@ pub struct Memtable {
 pub struct Rows<'a> {
     bundle: Option<&'a Bundle>,
     next: usize,
-    following: btree_map::Range<'a, Bound, Bundle>,
+    following: &'a [Box<Bounded>],
 }
 
 impl<'a> Iterator for Rows<'a> {
@@ -35,7 +38,7 @@ impl<'a> Iterator for Rows<'a> {
     #[inline]
     fn next(&mut self) -> Option<Row<'a>> {
         while self.next == self.bundle?.rows() {
-            (self.bundle, self.next) = (self.following.next().map(|(_, bundle)| bundle), 0);
+            (self.bundle, self.next) = (self.following.split_off_first().map(|it| &it.bundle), 0);
             self.bundle?.touch();
         }
         self.next += 1;
@@ -47,47 +50,62 @@ fn length(value: Option<&[u8]>) -> u64 {
     value.map_or(0, <[u8]>::len) as u64
 }
 
-/// Ordered as its subject. A search compares dozens, most of which differ too soon for a call of `memcmp` to pay.
-#[derive(Clone, PartialEq, Eq)]
-struct Bound(Subject);
-
-impl Bound {
-    fn of(subject: &[u8]) -> Self {
-        Self(Subject::from(subject))
-    }
+/// The bundles of one table, in order.
+#[derive(Default)]
+struct Bundles {
+    #[expect(clippy::vec_box, reason = "an insertion moves all later entries")]
+    all: Vec<Box<Bounded>>,
+    /// The number that was found last. Clients often write neighbouring keys.
+    recent: Cell<usize>,
 }
 
-impl Ord for Bound {
-    #[inline]
-    fn cmp(&self, other: &Self) -> Ordering {
-        let (one, other) = (&self.0[..], &other.0[..]);
-        let words = one.as_chunks().0.iter().zip(other.as_chunks().0);
-        let mut orders =
-            words.map(|(one, other)| u64::from_be_bytes(*one).cmp(&u64::from_be_bytes(*other)));
-        orders.find(|order| order.is_ne()).unwrap_or_else(|| one.cmp(other))
-    }
+struct Bounded {
+    bound: Subject,
+    bundle: Bundle,
 }
 
-impl PartialOrd for Bound {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
+impl Bundles {
+    /// The number of the bundle to which `subject` belongs; 0 if there are none.
+    fn number_of(&self, subject: &[u8]) -> usize {
+        let is_before = |it: &Bounded| compare(&it.bound, subject).is_lt();
+        let (earlier, later) = self.all.split_at(self.recent.get().min(self.all.len()));
+        let number = if later.first().is_some_and(|it| is_before(it)) {
+            earlier.len() + later.partition_point(|it| is_before(it))
+        } else if earlier.last().is_none_or(|it| is_before(it)) {
+            earlier.len()
+        } else {
+            earlier.partition_point(|it| is_before(it))
+        };
+        self.recent.set(number);
+        number
     }
 }
 
 impl Memtable {
-    fn bundles_from(&self, subject: &[u8]) -> btree_map::Range<'_, Bound, Bundle> {
-        self.tables[usize::from(subject[0])].range(Bound::of(subject)..)
+    fn bundles_from(&self, subject: &[u8]) -> &[Box<Bounded>] {
+        let bundles = &self.tables[usize::from(subject[0])];
+        &bundles.all[bundles.number_of(subject)..]
+    }
+
+    /// Whether a subject with this hash may have been [added](Self::add_to_filter).
+    #[inline]
+    pub(super) fn may_have(&self, hash: u64) -> bool {
+        self.filter.may_have(hash)
+    }
+
+    pub(super) fn add_to_filter(&mut self, hash: u64) {
+        self.filter.add(hash);
     }
 
     pub fn get(&self, subject: &[u8]) -> Option<Row<'_>> {
-        let (_, bundle) = self.bundles_from(subject).next()?;
+        let bundle = &self.bundles_from(subject).first()?.bundle;
         bundle.row(bundle.find(subject).ok()?)
     }
 
     /// The rows from `subject` to the end of its table.
     pub fn from(&self, subject: &[u8]) -> Rows<'_> {
         let mut following = self.bundles_from(subject);
-        let bundle = following.next().map(|(_, bundle)| bundle);
+        let bundle = following.split_off_first().map(|it| &it.bundle);
         let (Ok(next) | Err(next)) = bundle.map_or(Ok(0), |bundle| bundle.find(subject));
         Rows { bundle, next, following }
     }
@@ -96,15 +114,18 @@ impl Memtable {
         Table::ALL.iter().flat_map(|table| self.from(&[*table as u8]))
     }
 
-    pub(super) fn set(&mut self, subject: &[u8], had: bool, value: Option<&[u8]>) {
-        let (bundles, end) = (&mut self.tables[usize::from(subject[0])], [subject[0] + 1]);
-        if bundles.is_empty() {
-            bundles.insert(Bound::of(&end), Bundle::default());
+    /// Returns whether that has added a row.
+    pub(super) fn set(&mut self, subject: &[u8], had: bool, value: Option<&[u8]>) -> bool {
+        let bundles = &mut self.tables[usize::from(subject[0])];
+        if bundles.all.is_empty() {
+            let bound = Subject::from(&[subject[0] + 1][..]);
+            bundles.all.push(Box::new(Bounded { bound, bundle: Bundle::default() }));
         }
-        let found = bundles.range_mut(Bound::of(subject)..).next();
-        let (bound, bundle) = found.expect("the last one takes what no other does");
+        let (place, count) = (bundles.number_of(subject), bundles.all.len());
+        let bundle = &mut bundles.all[place].bundle;
         self.bytes += length(value);
-        match bundle.find(subject) {
+        let found = bundle.find(subject);
+        match found {
             Err(number) => {
                 bundle.insert(number, Row { subject, value, shadows: had });
                 self.bytes += subject.len() as u64;
@@ -125,12 +146,12 @@ impl Memtable {
             }
         }
         if let Some(half) = bundle.halve_if_full() {
-            let last = half.row(half.rows() - 1).expect("it has rows");
-            bundles.insert(Bound::of(last.subject), half);
-        } else if bundle.rows() == 0 && bound.0[..] != end {
-            let bound = bound.clone();
-            bundles.remove(&bound);
+            let bound = half.row(half.rows() - 1).expect("it has rows").subject.into();
+            bundles.all.insert(place, Box::new(Bounded { bound, bundle: half }));
+        } else if bundle.rows() == 0 && place + 1 < count {
+            bundles.all.remove(place);
         }
+        found.is_err()
     }
 
     /// The memtable's memory use. Its rows take less space in a run.
@@ -146,8 +167,8 @@ impl Memtable {
     /// Drops about `count` rows. Returns whether more may remain.
     pub fn forget(&mut self, mut count: usize) -> bool {
         let tables = self.tables.iter_mut();
-        tables.flat_map(|bundles| std::iter::from_fn(|| bundles.pop_first())).any(|(_, bundle)| {
-            count = count.saturating_sub(bundle.rows());
+        tables.flat_map(|bundles| std::iter::from_fn(|| bundles.all.pop())).any(|it| {
+            count = count.saturating_sub(it.bundle.rows());
             count == 0
         })
     }
@@ -155,6 +176,8 @@ impl Memtable {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use super::*;
     use crate::sim::Prng;
 
@@ -183,7 +206,7 @@ mod tests {
             let rows = memtable.from(&subject).map(|row| (row.subject, row.value));
             let wanted = model.range(subject..).map(|(it, value)| (&it[..], Some(&value[..])));
             assert!(rows.take(60).eq(wanted.take(60)), "step {step}");
-            assert!(memtable.tables[Table::Spent as usize].len() <= model.len() + 1);
+            assert!(memtable.tables[Table::Spent as usize].all.len() <= model.len() + 1);
         }
     }
 }

@@ -156,6 +156,7 @@ impl Piece {
         self.page_at(wanted.blocks.clone(), &wanted.last, wanted.goes_on, lent)
     }
 
+    #[inline]
     fn page_at(
         self: &Rc<Self>,
         blocks: Range<u32>,
@@ -164,13 +165,20 @@ impl Piece {
         lent: &PinnedPages,
     ) -> Result<Rc<Page>, TreeLookupError> {
         let cached = self.cached.borrow().get(blocks.start);
-        cached.or_else(|| lent.get(self, blocks.start)).ok_or_else(|| {
-            TreeLookupError::Page(MissingPage {
-                piece: Rc::clone(self),
-                blocks,
-                goes_on,
-                last: last.into(),
-            })
+        cached.map_or_else(|| self.uncached_page(blocks, last, goes_on, lent), Ok)
+    }
+
+    #[cold]
+    fn uncached_page(
+        self: &Rc<Self>,
+        blocks: Range<u32>,
+        last: &[u8],
+        goes_on: bool,
+        lent: &PinnedPages,
+    ) -> Result<Rc<Page>, TreeLookupError> {
+        lent.get(self, blocks.start).ok_or_else(|| {
+            let (piece, last) = (Rc::clone(self), last.into());
+            TreeLookupError::Page(MissingPage { piece, blocks, goes_on, last })
         })
     }
 
@@ -217,6 +225,23 @@ impl Piece {
         let probe = Probe::new(hash, self.end - self.index_block_end);
         let block = self.index_block_end + probe.page;
         Ok(probe.passes(&*self.page_at(block..block + 1, &self.last, false, lent)?))
+    }
+
+    /// The leaf to which `subject` belongs, which is not behind the last row.
+    pub(super) fn leaf_of(
+        self: &Rc<Self>,
+        subject: &[u8],
+        lent: &PinnedPages,
+    ) -> Result<Rc<Page>, TreeLookupError> {
+        if !self.has_index_block() {
+            return self.page_at(0..self.leaves_end, &self.last, false, lent);
+        }
+        let page = self.page_at(self.leaves_end..self.index_block_end, &self.last, false, lent)?;
+        let value = leaf::find(&page, subject)?.value;
+        let blocks = self.leaf_in(Row { subject, value: value.as_deref(), shadows: false })?;
+        let cached = self.cached.borrow().get(blocks.start);
+        // A missing leaf is reported with its last subject, which only a cursor assembles.
+        cached.map_or_else(|| Ok(self.seek(subject, lent)?.leaf.into_page()), Ok)
     }
 
     /// At the first row that is not before `subject`, which is not behind the last one.

@@ -11,6 +11,7 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use super::Subject;
+use super::order::compare;
 use super::piece::Piece;
 use crate::encoding::{Fields, MalformedEntry, put_length_prefixed, put_number};
 use crate::units::BlockCount;
@@ -74,13 +75,14 @@ impl Run {
 
     /// The number of the first piece that does not end before `subject`.
     pub(super) fn reaching(&self, subject: &[u8]) -> usize {
-        self.pieces.partition_point(|piece| piece.last[..] < *subject)
+        self.pieces.partition_point(|piece| compare(&piece.last, subject).is_lt())
     }
 
     /// The piece in which `subject` stands, if it stands in this run.
+    #[inline]
     pub(super) fn piece_of(&self, subject: &[u8]) -> Option<&Rc<Piece>> {
         let table = 1 << subject[0];
-        if self.tables & table == 0 || *subject < self.from[..] {
+        if self.tables & table == 0 || compare(subject, &self.from).is_lt() {
             return None;
         }
         self.pieces.get(self.reaching(subject)).filter(|piece| piece.tables & table != 0)

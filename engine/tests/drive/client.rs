@@ -195,7 +195,7 @@ impl Client {
                 assert_eq!(refusal, expected);
                 // A refused accept may still have brought a certificate with it.
                 self.note_refused(&after);
-                assert_eq!(digest, self.model.digest(key));
+                assert_eq!(*digest, self.model.digest(key));
             }
             (reply, expected) => panic!("{reply:?}, not {expected:?}"),
         }

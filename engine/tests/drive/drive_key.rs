@@ -129,7 +129,7 @@ fn a_key_encrypted_with_the_drive_key_is_listed_and_hashed_like_any_other() {
         drive.close().await.expect("the disk is well");
     });
     with_drive(&disk, 3, |drive, _| async move {
-        let prefix = Key::from_stored(veiled().stored().slice(..KEY_PREFIX_BYTES)).expect("a key");
+        let prefix = Key::from_stored(&veiled().as_bytes()[..KEY_PREFIX_BYTES]).expect("a key");
         let listed = drive.handle(Request::List(ListRequest { prefix, ..list_all(9) })).await;
         let Reply::Listed(page) = listed else { panic!("{listed:?}") };
         let record = page.entries[0].slots[0].accepted.as_ref().expect("a record");

@@ -149,8 +149,8 @@ fn deletes_and_system_writes_continue_while_a_full_drive_merges_its_whole_index(
         fill_by_repair(drive, 1).await;
         let (mut longest, mut overtaken) = (Duration::ZERO, 0);
         let is_taken_at_once = |key: Key, id| {
-            let begun = drive.begin(request(&key, Slot::first(0), None, Kind::Tombstone, id));
-            !matches!(begun, FastPathResult::Later(_))
+            let begun = drive.begin(&request(&key, Slot::first(0), None, Kind::Tombstone, id));
+            !matches!(begun, FastPathResult::Later)
         };
         for (some, id) in objects.chunks(4).zip(1..).take(500) {
             let started = runtime.now();

@@ -50,17 +50,17 @@ fn a_copy_in_memory_is_returned_within_the_call_once_it_is_durable() {
             Reply::Digest(digest) => digest.copy.expect("it came along").bytes,
             other => panic!("{other:?}"),
         };
-        drive.begin(request(&key("k"), Slot::first(0), None, Kind::Data, 1));
-        let FastPathResult::Until(pending) = drive.begin(ask()) else {
+        drive.begin(&request(&key("k"), Slot::first(0), None, Kind::Data, 1));
+        let FastPathResult::Until(pending) = drive.begin(&ask()) else {
             panic!("it is not durable")
         };
         let first = copy(drive.finish(pending).await);
-        let FastPathResult::Answered(reply) = drive.begin(ask()) else {
+        let FastPathResult::Answered(reply) = drive.begin(&ask()) else {
             panic!("nothing is to wait for")
         };
         assert_eq!(copy(reply), first);
         drive.checkpoint().await.expect("there is room");
-        assert!(matches!(drive.begin(ask()), FastPathResult::Later(_)));
+        assert!(matches!(drive.begin(&ask()), FastPathResult::Later));
         assert_eq!(copy(drive.handle(ask()).await), first);
     });
 }
@@ -548,7 +548,7 @@ fn the_futures_of_small_requests_stay_small() {
     with_drive(&formatted_disk(1), 2, |drive, _| async move {
         let read = drive.handle_later(Request::Digest { key: key("a"), payload: true });
         let accept = request(&key("a"), Slot::first(0), None, Kind::Data, 1);
-        let FastPathResult::Until(pending) = drive.begin(accept) else {
+        let FastPathResult::Until(pending) = drive.begin(&accept) else {
             panic!("it has to be durable")
         };
         let bytes = [size_of_val(&read), size_of_val(&drive.finish(pending))];

@@ -27,9 +27,12 @@ fn on_two_cores<T: 'static>(
         let receiver = receivers.lock().expect("no panic")[usize::from(runtime.core().0)].take();
         let (outbox, signals, (sent, ended)) = (outbox.clone(), signals.clone(), waits.clone());
         async move {
-            let serve: Serve = Rc::new(|_, _, request, _| match request {
-                Request::Digest { .. } => DriveResponse::Now(Reply::Done),
-                _ => DriveResponse::Later(Box::pin(async { Reply::Done })),
+            let serve: Serve = Rc::new(|_, drive, request, to| match request {
+                Request::Digest { .. } => {
+                    to.send(drive, Reply::Done);
+                    None
+                }
+                _ => Some(Box::pin(async { Reply::Done })),
             });
             let forward: Forward = Rc::new(|_, _, _, _| panic!("there is no other node"));
             let owners = vec![vec![Owner::Core(CoreId(1))]];

@@ -34,7 +34,8 @@ pub(super) fn channel_for(requests: &[(DriveIndex, Request)], drives_asked: usiz
             Request::StageSmall { .. }
             | Request::ReadSmall { .. }
             | Request::DigestWithShard { .. }
-            | Request::ReadCopy { bytes_max: 1.., .. }
+            // A mere note of a read travels with the requests for the shards.
+            | Request::ReadCopy { .. }
             | Request::OfferReadCopy { .. }
             | Request::List(_) => {}
             _ => continue,
@@ -42,6 +43,15 @@ pub(super) fn channel_for(requests: &[(DriveIndex, Request)], drives_asked: usiz
         channel = ChannelKind::Small;
     }
     channel
+}
+
+/// Whether these requests are worth no frame of their own. `is_abandoned`: nobody takes the replies.
+pub(super) fn may_wait(requests: &[(DriveIndex, Request)], is_abandoned: bool) -> bool {
+    requests.iter().all(|(_, request)| match request {
+        Request::Certify { .. } => is_abandoned,
+        Request::ReadCopy { bytes_max, .. } => *bytes_max == 0,
+        _ => false,
+    })
 }
 
 /// The approximate size in bytes of a request or its reply, whichever is larger.

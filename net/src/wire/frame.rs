@@ -30,13 +30,23 @@ pub enum Kind {
     /// Shows that the sending node is alive. The body says whether [the node has
     /// changed](crate::changes), and what [its clock](crate::peer_clocks) shows.
     Beacon = 6,
+    /// Several batches of requests without payload.
+    Asks = 7,
 }
 
 impl Kind {
     fn of(number: u8) -> Option<Self> {
-        [Self::Ask, Self::Answers, Self::Alive, Self::Call, Self::CallAnswer, Self::Beacon]
-            .into_iter()
-            .find(|kind| *kind as u8 == number)
+        [
+            Self::Ask,
+            Self::Answers,
+            Self::Alive,
+            Self::Call,
+            Self::CallAnswer,
+            Self::Beacon,
+            Self::Asks,
+        ]
+        .into_iter()
+        .find(|kind| *kind as u8 == number)
     }
 }
 

@@ -9,6 +9,7 @@
 
 pub mod call;
 mod parts;
+mod repeats;
 mod reply;
 mod request;
 
@@ -16,7 +17,9 @@ use basalt_engine::buffer::Buffer;
 use basalt_engine::level::FeatureLevel;
 use basalt_engine::units::{BlockCount, DriveIndex, SET_DRIVES_MAX, SetIndex};
 use bytes::Bytes;
+use rkyv::api::high::HighSerializer;
 use rkyv::rancor;
+use rkyv::ser::allocator::ArenaHandle;
 use rkyv::util::AlignedVec;
 
 pub use call::{
@@ -25,7 +28,8 @@ pub use call::{
 };
 
 use super::Malformed;
-use basalt_engine::request::{Reply, Request};
+use basalt_engine::read_copy::ReadCopyState;
+use basalt_engine::request::{Digest, ListEntry, Reply, Request};
 
 /// The newest message version; [`VERSION_OLDEST`] is the oldest that is still supported. Nodes that
 /// agree on a version also use the same quorums: since 2, three quarters of 12 and 16 drives are
@@ -38,8 +42,9 @@ use basalt_engine::request::{Reply, Request};
 /// request, attach small shards to digests and keep read copies. Since 12, payloads may be
 /// compressed. Since 13, drives queue the writers of contended keys. Since 14, nodes move objects to
 /// another pool for each other. Since 15, beacons carry the sender's system time, and drive reports
-/// say whether an added set is confirmed.
-pub const VERSION: u8 = 15;
+/// say whether an added set is confirmed. Since 16, request batches share frames, and the writers of
+/// a contended key share commits.
+pub const VERSION: u8 = 16;
 /// The oldest version that a deployment accepts once it has declared an erasure set lost.
 pub const VERSION_LOST_SETS: u8 = 11;
 /// From this version on, a decommission waits for overflow records and MinIO's files.
@@ -74,8 +79,15 @@ pub const VERSION_CONFIRMED_SETS: u8 = 15;
 pub const VERSION_COPY_RUN: u8 = 15;
 /// From this version on, a drive frees no space for the write by which a move measures latency.
 pub const VERSION_PROBES: u8 = 15;
+/// From this version on, request batches share frames, and a batch has equal requests only once.
+pub const VERSION_SHARED_FRAMES: u8 = 16;
+/// From this version on, the writers in a key's queue may share a commit.
+pub const VERSION_SHARED_COMMITS: u8 = 16;
 pub const VERSION_OLDEST: u8 = FeatureLevel::Initial.message_version();
 const _: () = assert!(FeatureLevel::NEWEST.message_version() <= VERSION);
+
+/// Most requests and replies are shorter, without their shards.
+const MESSAGE_BYTES: usize = 512;
 
 /// A frame's body as it is received: aligned, because it is read in place.
 pub type Body = AlignedVec<16>;
@@ -91,6 +103,12 @@ struct Ask {
     ticket: u32,
     set: u16,
     requests: Vec<(u8, request::Request)>,
+}
+
+#[derive(rkyv::Archive, rkyv::Serialize)]
+struct Asks {
+    /// Each with [`RequestBatch::may_wait`].
+    asks: Vec<(Ask, bool)>,
 }
 
 #[derive(rkyv::Archive, rkyv::Serialize)]
@@ -112,18 +130,143 @@ pub fn pack_requests(
     set: SetIndex,
     requests: Vec<(DriveIndex, Request)>,
 ) -> EncodedMessage {
-    let count = requests.len();
-    assert!((1..=SET_DRIVES_MAX).contains(&count), "an ask of {count} requests would be refused");
     let mut payload = Vec::new();
-    let requests = requests
-        .into_iter()
-        .map(|(drive, request)| (drive.0, request::Request::pack(version, request, &mut payload)))
-        .collect();
-    EncodedMessage { body: archive(&Ask { ticket, set: set.0, requests }), payload }
+    let bytes = estimated_bytes(&requests);
+    let ask = Ask::pack(version, (ticket, set), requests, &mut payload);
+    EncodedMessage { body: archive_within(&ask, bytes), payload }
+}
+
+/// Whether these requests may share a frame with others. Shards do not: a drive that keeps one in
+/// memory would keep the whole frame.
+pub fn may_share_frame(version: u8, requests: &[(DriveIndex, Request)]) -> bool {
+    let is_small = |(_, request): &(DriveIndex, Request)| {
+        matches!(
+            request,
+            Request::Digest { .. }
+                | Request::DigestWithShard { .. }
+                | Request::Prepare { .. }
+                | Request::Accept { .. }
+                | Request::Certify { .. }
+                | Request::ReadRun { .. }
+                | Request::ReadSmall { .. }
+                | Request::ReadCopy { .. }
+        )
+    };
+    version >= VERSION_SHARED_FRAMES && requests.iter().all(is_small)
+}
+
+/// Encodes batches that [may share a frame](may_share_frame).
+pub fn pack_batches(version: u8, batches: Vec<RequestBatch>) -> EncodedMessage {
+    let mut payload = Vec::new();
+    let bytes = batches.iter().map(|batch| estimated_bytes(&batch.requests)).sum();
+    let pack = |RequestBatch { ticket, set, requests, may_wait }| {
+        (Ask::pack(version, (ticket, set), requests, &mut payload), may_wait)
+    };
+    let body = archive_within(&Asks { asks: batches.into_iter().map(pack).collect() }, bytes);
+    assert!(payload.is_empty(), "requests with payload have a frame of their own");
+    EncodedMessage { body, payload }
+}
+
+pub fn open_batches(body: Body) -> Result<Vec<RequestBatch>, Malformed> {
+    let body = Bytes::from_owner(body);
+    let open = |each: &<(Ask, bool) as rkyv::Archive>::Archived| {
+        Ok(RequestBatch { may_wait: each.1, ..each.0.open(&body, Vec::new())? })
+    };
+    access::<ArchivedAsks>(&body)?.asks.iter().map(open).collect()
+}
+
+impl Ask {
+    fn pack(
+        version: u8,
+        (ticket, set): (u32, SetIndex),
+        requests: Vec<(DriveIndex, Request)>,
+        payload: &mut Vec<Bytes>,
+    ) -> Self {
+        let count = requests.len();
+        assert!(
+            (1..=SET_DRIVES_MAX).contains(&count),
+            "an ask of {count} requests would be refused"
+        );
+        let (mut as_repeats, mut full) = ([None; SET_DRIVES_MAX], &requests[0].1);
+        for (repeat, (_, request)) in as_repeats.iter_mut().zip(&requests).skip(1) {
+            *repeat =
+                repeats::as_repeat(full, request).filter(|_| version >= VERSION_SHARED_FRAMES);
+            full = if repeat.is_some() { full } else { request };
+        }
+        let pack = |((drive, request), repeat): ((DriveIndex, Request), Option<bool>)| match repeat
+        {
+            Some(has_copy) => (drive.0, request::Request::Repeat { has_copy }),
+            None => (drive.0, request::Request::pack(version, request, payload)),
+        };
+        let mut packed = Vec::with_capacity(count);
+        packed.extend(requests.into_iter().zip(as_repeats).map(pack));
+        Self { ticket, set: set.0, requests: packed }
+    }
+}
+
+impl ArchivedAsk {
+    fn check(&self) -> Result<(), Malformed> {
+        if self.requests.is_empty() || self.requests.len() > SET_DRIVES_MAX {
+            return Err(Malformed("invalid request count in a batch"));
+        }
+        match self.requests.iter().all(|each| usize::from(each.0) < SET_DRIVES_MAX) {
+            true => Ok(()),
+            false => Err(Malformed("invalid drive position")),
+        }
+    }
+
+    fn open(&self, body: &Bytes, payload: Vec<Buffer>) -> Result<RequestBatch, Malformed> {
+        self.check()?;
+        let mut requests: Vec<(DriveIndex, Request)> = Vec::with_capacity(self.requests.len());
+        let (mut payload, mut full) = (payload.into_iter(), 0);
+        for each in self.requests.iter() {
+            let request = match (&each.1, requests.get(full)) {
+                (request::ArchivedRequest::Repeat { has_copy }, Some((_, full))) => {
+                    repeats::repeated(full, *has_copy).ok_or(Malformed("invalid repeat"))?
+                }
+                (request, _) => {
+                    full = requests.len();
+                    request.open(body, &mut payload)?
+                }
+            };
+            requests.push((DriveIndex(each.0), request));
+        }
+        let (ticket, set) = (self.ticket.to_native(), SetIndex(self.set.to_native()));
+        Ok(RequestBatch { ticket, set, requests, may_wait: false })
+    }
+}
+
+/// Room for the encoding of most batches, so that it is not moved while it grows.
+fn estimated_bytes(requests: &[(DriveIndex, Request)]) -> usize {
+    let bytes = |(_, request): &(DriveIndex, Request)| match request {
+        Request::Accept { copy: Some(shard), .. } | Request::StageSmall { shard, .. } => {
+            MESSAGE_BYTES + shard.bytes.len()
+        }
+        _ => MESSAGE_BYTES,
+    };
+    requests.iter().map(bytes).sum()
+}
+
+/// The size of the data in a reply, or 0 for kinds that are always small.
+pub(crate) fn data_bytes(reply: &Reply) -> usize {
+    let listed = |entry: &ListEntry| {
+        let records = entry.slots.iter().filter_map(|slot| slot.accepted.as_ref());
+        entry.key.as_bytes().len() + records.map(|record| record.bytes().len()).sum::<usize>()
+    };
+    match reply {
+        Reply::Run(run) => run.buffer.len(),
+        Reply::Small(shard) | Reply::Digest(Digest { copy: Some(shard), .. }) => shard.bytes.len(),
+        Reply::ReadCopy(ReadCopyState::Attached(copy)) => copy.bytes.len(),
+        Reply::Listed(page) => page.entries.iter().map(listed).sum(),
+        _ => 0,
+    }
 }
 
 pub fn pack_answers(answers: Vec<(u32, DriveIndex, Reply)>) -> EncodedMessage {
     let mut payload = Vec::new();
+    let in_body = answers.iter().filter(|(.., reply)| !matches!(reply, Reply::Run(_)));
+    let data: usize = in_body.map(|(.., reply)| data_bytes(reply)).sum();
+    let bytes = data + answers.len() * MESSAGE_BYTES;
     let answers = answers
         .into_iter()
         .map(|(ticket, drive, reply)| {
@@ -131,7 +274,7 @@ pub fn pack_answers(answers: Vec<(u32, DriveIndex, Reply)>) -> EncodedMessage {
             Answer { ticket, drive: drive.0, reply }
         })
         .collect();
-    EncodedMessage { body: archive(&Answers { answers }), payload }
+    EncodedMessage { body: archive_within(&Answers { answers }, bytes), payload }
 }
 
 /// Encodes a call with the number that identifies its answer.
@@ -157,7 +300,7 @@ pub struct ReceivedRequests {
     segments: Vec<BlockCount>,
 }
 
-/// A received and validated reply batch whose payload is still to be read.
+/// A received reply batch whose payload is still to be read.
 pub struct ReceivedReplies {
     body: Bytes,
     segments: Vec<BlockCount>,
@@ -168,15 +311,15 @@ pub struct RequestBatch {
     pub ticket: u32,
     pub set: SetIndex,
     pub requests: Vec<(DriveIndex, Request)>,
+    /// Nobody waits for the replies, so both directions wait briefly for a frame that they can share.
+    pub may_wait: bool,
 }
 
 impl ReceivedRequests {
     pub fn check(body: Body, payload_bytes: usize) -> Result<Self, Malformed> {
         let body = Bytes::from_owner(body);
         let ask = access::<ArchivedAsk>(&body)?;
-        if ask.requests.is_empty() || ask.requests.len() > SET_DRIVES_MAX {
-            return Err(Malformed("invalid request count in a batch"));
-        }
+        ask.check()?;
         let lengths = ask.requests.iter().filter_map(|request| request.1.payload_blocks());
         let segments = segments(lengths, payload_bytes)?;
         Ok(Self { body, segments })
@@ -188,21 +331,17 @@ impl ReceivedRequests {
     }
 
     pub fn open(&self, payload: Vec<Buffer>) -> Result<RequestBatch, Malformed> {
-        let ask = access::<ArchivedAsk>(&self.body)?;
-        let mut payload = payload.into_iter();
-        let requests = ask
-            .requests
-            .iter()
-            .map(|each| Ok((DriveIndex(each.0), each.1.open(&self.body, &mut payload)?)))
-            .collect::<Result<_, Malformed>>()?;
-        let set = SetIndex(ask.set.to_native());
-        Ok(RequestBatch { ticket: ask.ticket.to_native(), set, requests })
+        access::<ArchivedAsk>(&self.body)?.open(&self.body, payload)
     }
 }
 
 impl ReceivedReplies {
     pub fn check(body: Body, payload_bytes: usize) -> Result<Self, Malformed> {
         let body = Bytes::from_owner(body);
+        if payload_bytes == 0 {
+            // `open` validates it, and fails if a reply needs payload.
+            return Ok(Self { body, segments: Vec::new() });
+        }
         let answers = access::<ArchivedAnswers>(&body)?;
         let lengths = answers.answers.iter().filter_map(|answer| answer.reply.payload_blocks());
         let segments = segments(lengths, payload_bytes)?;
@@ -216,14 +355,12 @@ impl ReceivedReplies {
     pub fn open(&self, payload: Vec<Buffer>) -> Result<Vec<(u32, DriveIndex, Reply)>, Malformed> {
         let answers = access::<ArchivedAnswers>(&self.body)?;
         let mut payload = payload.into_iter();
-        answers
-            .answers
-            .iter()
-            .map(|answer| {
-                let reply = answer.reply.open(&self.body, &mut payload)?;
-                Ok((answer.ticket.to_native(), DriveIndex(answer.drive), reply))
-            })
-            .collect()
+        let mut opened = Vec::with_capacity(answers.answers.len());
+        for answer in answers.answers.iter() {
+            let reply = answer.reply.open(&self.body, &mut payload)?;
+            opened.push((answer.ticket.to_native(), DriveIndex(answer.drive), reply));
+        }
+        Ok(opened)
     }
 }
 
@@ -240,16 +377,16 @@ fn segments(
     }
 }
 
-fn archive(
-    value: &impl for<'a> rkyv::Serialize<
-        rkyv::api::high::HighSerializer<
-            AlignedVec,
-            rkyv::ser::allocator::ArenaHandle<'a>,
-            rancor::Error,
-        >,
-    >,
-) -> Body {
-    rkyv::to_bytes(value).expect("memory is the only thing that packing needs")
+type Serializer<'a> = HighSerializer<Body, ArenaHandle<'a>, rancor::Error>;
+
+fn archive(value: &impl for<'a> rkyv::Serialize<Serializer<'a>>) -> Body {
+    archive_within(value, 0)
+}
+
+/// `bytes` is an estimate of the result's length.
+fn archive_within(value: &impl for<'a> rkyv::Serialize<Serializer<'a>>, bytes: usize) -> Body {
+    let archived = rkyv::api::high::to_bytes_in(value, Body::with_capacity(bytes));
+    archived.expect("memory is the only thing that packing needs")
 }
 
 fn access<T>(body: &Bytes) -> Result<&T, Malformed>

@@ -5,8 +5,6 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use bytes::Bytes;
-
 use super::storage::ReadOnly;
 use crate::acceptor::KeyState;
 use crate::checkpoint::read_copies;
@@ -143,7 +141,7 @@ impl Checkpoint {
 
     /// Sorted, and joined where they touch.
     pub(super) fn lost_ranges(&self) -> Vec<KeyRange> {
-        let key = |name: Option<&[u8]>| Key::from_stored(Bytes::copy_from_slice(name?));
+        let key = |name: Option<&[u8]>| Key::from_stored(name?);
         let losses = &self.state.borrow().index.tree.losses;
         let leaves = losses.iter().filter(|lost| lost.page.is_leaf());
         let names = leaves.filter_map(|lost| lost.names_in(Table::Keys));

@@ -120,6 +120,14 @@ impl Slot {
         }
     }
 
+    pub(super) fn is_first_attempt(&self) -> bool {
+        self.retries == 0
+    }
+
+    pub(super) fn length_bytes(&self) -> u32 {
+        length_u32(self.operation.length_bytes())
+    }
+
     /// The call for what is left to do.
     pub(super) fn call(&mut self) -> Call {
         self.operation.call(self.done_bytes)

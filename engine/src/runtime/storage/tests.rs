@@ -296,3 +296,39 @@ fn the_limit_for_a_file_is_that_of_the_file_system() {
     file.set_len(bytes).expect("it may have holes");
     assert!(bytes + (1 << 20) == 1 << 62 || file.set_len(bytes + (1 << 20)).is_err(), "{bytes}");
 }
+
+#[test]
+fn a_core_reads_by_itself_until_the_queue_is_half_full() {
+    let directory = directory();
+    let path = directory.path().join("data");
+    on_one_core(move |runtime| {
+        let path = path.clone();
+        async move {
+            let storage = DirectStorage::create(&runtime, &path, BlockCount(64)).await.unwrap();
+            storage.grow(BlockCount(64)).await.unwrap();
+            storage.write(BlockIndex(0), filled(64, 0), WriteSync::Durable).await.unwrap();
+            let ring = &storage.inner.ring;
+            if !ring.force_core_reads(&runtime.core.rings, 16) {
+                return;
+            }
+            let read = async |at: u64| {
+                let (buffer, result) = storage.read(BlockIndex(at), filled(2, 99)).await;
+                assert!(result.is_ok() && buffer[..] == filled(2, at as u8)[..], "blocks at {at}");
+            };
+            for (reads, by_threads) in [(1, 0), (8, 0), (20, 12), (8, 0)] {
+                let before = ring.thread_calls();
+                join_all((0..reads).map(read)).await;
+                assert_eq!(ring.thread_calls() - before, by_threads, "of {reads} reads");
+            }
+
+            // A read of dirty pages would wait for their write-back, so a thread repeats it.
+            let (file, before) = (OpenOptions::new().write(true).open(&path), ring.thread_calls());
+            file.unwrap().write_all_at(&filled(2, 0), 0).unwrap();
+            read(0).await;
+            assert_eq!(ring.thread_calls() - before, 1);
+
+            // The core's end waits for a read whose future was dropped.
+            assert!(storage.read(BlockIndex(0), filled(2, 0)).now_or_never().is_none());
+        }
+    });
+}

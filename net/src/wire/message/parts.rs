@@ -4,6 +4,7 @@ use basalt_engine::read_copy;
 use basalt_engine::record::Record;
 use basalt_engine::request as engine;
 use basalt_engine::subset::DriveSet;
+use basalt_engine::turn_queue;
 use basalt_engine::units;
 use basalt_engine::units::{DriveId, Epoch, OperationId};
 use bytes::Bytes;
@@ -40,15 +41,19 @@ pub(super) fn bytes(body: &Bytes, part: &ArchivedVec<u8>) -> Bytes {
 }
 
 pub(super) fn key(part: &ArchivedVec<u8>) -> Result<units::Key, Malformed> {
-    units::Key::from_stored(Bytes::copy_from_slice(part)).ok_or(Malformed("invalid key"))
+    units::Key::from_stored(part).ok_or(Malformed("invalid key"))
 }
 
 pub(super) fn record(part: &ArchivedVec<u8>) -> Result<Record, Malformed> {
-    Record::decode(Bytes::copy_from_slice(part)).map_err(|malformed| Malformed(malformed.0))
+    Record::decode(part).map_err(|malformed| Malformed(malformed.0))
 }
 
 pub(super) fn pack_key(key: &units::Key) -> Bytes {
-    key.stored()
+    Bytes::from_owner(key.shared())
+}
+
+pub(super) fn pack_record(record: &Record) -> Bytes {
+    Bytes::from_owner(record.shared())
 }
 
 /// Bit N stands for position N.
@@ -140,6 +145,38 @@ impl Open for ArchivedSmallShard {
     }
 }
 
+/// The copy that comes with a record. A drive keeps it until a checkpoint, so it shares only a body
+/// that has little else.
+pub(super) fn retained_copy(
+    copy: &ArchivedOption<ArchivedSmallShard>,
+    body: &Bytes,
+) -> Result<Option<engine::SmallShard>, Malformed> {
+    const OTHER_BYTES_MAX: usize = 2048;
+    let mut copy = copy.open(body)?;
+    if let Some(copy) = copy.as_mut().filter(|it| body.len() > it.bytes.len() + OTHER_BYTES_MAX) {
+        copy.bytes = Bytes::copy_from_slice(&copy.bytes);
+    }
+    Ok(copy)
+}
+
+#[derive(Archive, Serialize, Clone, Copy)]
+pub(super) struct Grant {
+    queue: u64,
+    arrivals: u64,
+}
+
+impl From<turn_queue::Grant> for Grant {
+    fn from(grant: turn_queue::Grant) -> Self {
+        Self { queue: grant.queue, arrivals: grant.arrivals }
+    }
+}
+
+impl ArchivedGrant {
+    pub(super) fn get(&self) -> turn_queue::Grant {
+        turn_queue::Grant { queue: self.queue.to_native(), arrivals: self.arrivals.to_native() }
+    }
+}
+
 #[derive(Archive, Serialize)]
 pub(super) struct ReadCopy {
     payload: u128,
@@ -173,7 +210,7 @@ pub(super) struct Accepted {
 
 impl From<(units::Ballot, Record)> for Accepted {
     fn from((ballot, record): (units::Ballot, Record)) -> Self {
-        Self { ballot: ballot.into(), record: record.bytes().clone() }
+        Self { ballot: ballot.into(), record: pack_record(&record) }
     }
 }
 

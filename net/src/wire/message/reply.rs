@@ -17,8 +17,8 @@ use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
 use super::parts::{
-    Accepted, Ballot, Digest, ListAfter, Open, ReadCopy, SetMap, Slot, SmallShard, key, pack_key,
-    record,
+    Accepted, Ballot, Digest, Grant, ListAfter, Open, ReadCopy, SetMap, Slot, SmallShard, key,
+    pack_key, pack_record, record,
 };
 use crate::wire::Malformed;
 
@@ -84,6 +84,9 @@ pub(super) enum Reply {
     },
     // Since version 13.
     Queued,
+    // Since version 16.
+    Granted(Grant),
+    Replaced,
 }
 
 #[derive(Archive, Serialize)]
@@ -186,12 +189,14 @@ impl Reply {
             },
             From::Accepted { has_shards } => Self::Accepted { has_shards },
             From::Refused { refusal, digest } => {
-                Self::Refused { refusal: refusal.into(), digest: digest.into() }
+                Self::Refused { refusal: refusal.into(), digest: (*digest).into() }
             }
             // No peer can ask for a snapshot.
             From::Done | From::Snapshot(_) => Self::Done,
             From::NotCached => Self::NotCached,
             From::Queued => Self::Queued,
+            From::Granted(grant) => Self::Granted(grant.into()),
+            From::Replaced => Self::Replaced,
             From::ReadCopy(ReadCopyState::Absent) => Self::ReadCopyAbsent,
             From::ReadCopy(ReadCopyState::Wanted) => Self::ReadCopyWanted,
             From::ReadCopy(ReadCopyState::Present) => Self::ReadCopyPresent,
@@ -257,11 +262,13 @@ impl ArchivedReply {
             }
             Self::Accepted { has_shards } => To::Accepted { has_shards: *has_shards },
             Self::Refused { refusal, digest } => {
-                To::Refused { refusal: refusal.open(body)?, digest: digest.open(body)? }
+                To::Refused { refusal: refusal.open(body)?, digest: Box::new(digest.open(body)?) }
             }
             Self::Done => To::Done,
             Self::NotCached => To::NotCached,
             Self::Queued => To::Queued,
+            Self::Granted(grant) => To::Granted(grant.get()),
+            Self::Replaced => To::Replaced,
             Self::ReadCopyAbsent => To::ReadCopy(ReadCopyState::Absent),
             Self::ReadCopyWanted => To::ReadCopy(ReadCopyState::Wanted),
             Self::ReadCopyPresent => To::ReadCopy(ReadCopyState::Present),
@@ -314,7 +321,7 @@ impl From<engine::Refusal> for Refusal {
         match refusal {
             From::Promised(ballot) => Self::Promised(ballot.into()),
             From::Taken => Self::Taken,
-            From::Passed(slot, record) => Self::Passed(slot.into(), record.bytes().clone()),
+            From::Passed(slot, record) => Self::Passed(slot.into(), pack_record(&record)),
             From::BaseUnknown => Self::BaseUnknown,
             From::OldEpoch(map) => Self::OldEpoch(SetMap::from(&*map)),
             From::NewEpoch(epoch) => Self::NewEpoch(epoch.0),
@@ -387,7 +394,7 @@ impl From<engine::ListedSlot> for ListedSlot {
         Self {
             slot: listed.slot.into(),
             certified: listed.certified,
-            accepted: listed.accepted.map(|record| record.bytes().clone()),
+            accepted: listed.accepted.map(|record| pack_record(&record)),
         }
     }
 }

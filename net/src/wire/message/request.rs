@@ -10,12 +10,13 @@ use rkyv::vec::ArchivedVec;
 use rkyv::{Archive, Serialize};
 
 use super::parts::{
-    Ballot, Certificate, ListAfter, Open, ReadCopy, SetMap, Slot, SmallShard, bytes, key, pack_key,
-    record,
+    Ballot, Certificate, Grant, ListAfter, Open, ReadCopy, SetMap, Slot, SmallShard, bytes, key,
+    pack_key, pack_record, record, retained_copy,
 };
 use super::{
     VERSION_ANY_BUCKET, VERSION_CHANGES, VERSION_COPY_RUN, VERSION_DIGEST_WITH_SHARD,
-    VERSION_READ_COPIES, VERSION_STAGE_LAST, VERSION_STAGE_WHOLE, VERSION_TURNS,
+    VERSION_READ_COPIES, VERSION_SHARED_COMMITS, VERSION_STAGE_LAST, VERSION_STAGE_WHOLE,
+    VERSION_TURNS,
 };
 use crate::wire::Malformed;
 
@@ -227,6 +228,20 @@ pub(super) enum Request {
         first_block: u64,
         blocks: u64,
     },
+    // Since version 16.
+    /// See [`super::repeats`].
+    Repeat {
+        has_copy: bool,
+    },
+    TakeSharedTurn {
+        key: Bytes,
+        ticket: u64,
+    },
+    EndSharedTurn {
+        key: Bytes,
+        ticket: u64,
+        committed: Grant,
+    },
 }
 
 #[derive(Archive, Serialize)]
@@ -289,8 +304,18 @@ impl Request {
             From::Snapshot { .. } => {
                 Self::pack(version, From::Holds { payloads: Vec::new() }, payload)
             }
-            From::TakeTurn { key, ticket } => Self::TakeTurn { key: pack_key(&key), ticket },
-            From::EndTurn { key, ticket } => Self::EndTurn { key: pack_key(&key), ticket },
+            From::TakeTurn { key, ticket, may_share: true }
+                if version >= VERSION_SHARED_COMMITS =>
+            {
+                Self::TakeSharedTurn { key: pack_key(&key), ticket }
+            }
+            From::EndTurn { key, ticket, committed: Some(grant) }
+                if version >= VERSION_SHARED_COMMITS =>
+            {
+                Self::EndSharedTurn { key: pack_key(&key), ticket, committed: grant.into() }
+            }
+            From::TakeTurn { key, ticket, .. } => Self::TakeTurn { key: pack_key(&key), ticket },
+            From::EndTurn { key, ticket, .. } => Self::EndTurn { key: pack_key(&key), ticket },
             From::Changes { since, limit } => {
                 Self::Changes { since: since.map(|cursor| (cursor.log, cursor.position)), limit }
             }
@@ -311,7 +336,7 @@ impl Request {
                 slot: slot.into(),
                 ballot: ballot.into(),
                 base: base.map(Certificate::from),
-                record: record.bytes().clone(),
+                record: pack_record(&record),
                 copy: copy.map(SmallShard::from),
                 fresh,
             },
@@ -319,7 +344,7 @@ impl Request {
                 epoch: epoch.0,
                 key: pack_key(&key),
                 slot: slot.into(),
-                record: record.bytes().clone(),
+                record: pack_record(&record),
                 copy: copy.map(SmallShard::from),
             },
             From::Certify { key, certificate, settled, listed } => Self::Certify {
@@ -490,7 +515,7 @@ impl ArchivedRequest {
                     ballot: ballot.get(),
                     base: base.as_ref().map(|base| base.get()).transpose()?,
                     record: record(value)?,
-                    copy: copy.open(body)?,
+                    copy: retained_copy(copy, body)?,
                     fresh: *fresh,
                 }
             }
@@ -499,7 +524,7 @@ impl ArchivedRequest {
                 key: key(of)?,
                 slot: slot.get()?,
                 record: record(value)?,
-                copy: copy.open(body)?,
+                copy: retained_copy(copy, body)?,
             },
             Self::Certify { key: of, certificate, settled, listed } => To::Certify {
                 key: key(of)?,
@@ -527,11 +552,17 @@ impl ArchivedRequest {
                 run: run.to_native(),
                 buffer: take_run(payload)?,
             },
-            Self::TakeTurn { key: of, ticket } => {
-                To::TakeTurn { key: key(of)?, ticket: ticket.to_native() }
+            Self::Repeat { .. } => return Err(Malformed("nothing to repeat")),
+            Self::TakeTurn { key: of, ticket } | Self::TakeSharedTurn { key: of, ticket } => {
+                let may_share = matches!(self, Self::TakeSharedTurn { .. });
+                To::TakeTurn { key: key(of)?, ticket: ticket.to_native(), may_share }
             }
             Self::EndTurn { key: of, ticket } => {
-                To::EndTurn { key: key(of)?, ticket: ticket.to_native() }
+                To::EndTurn { key: key(of)?, ticket: ticket.to_native(), committed: None }
+            }
+            Self::EndSharedTurn { key: of, ticket, committed } => {
+                let committed = Some(committed.get());
+                To::EndTurn { key: key(of)?, ticket: ticket.to_native(), committed }
             }
             Self::StageLast { payload: id, run, .. } => To::StageLast {
                 payload: PayloadId(id.to_native()),

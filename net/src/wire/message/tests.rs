@@ -12,6 +12,7 @@ use basalt_engine::request::{
     SmallShard,
 };
 use basalt_engine::superblock::SetCount;
+use basalt_engine::turn_queue::Grant;
 use basalt_engine::units::{
     Ballot, BlockIndex, DeploymentId, DriveId, Epoch, Incarnation, Key, Keyspace, OperationId,
     PayloadId, Slot, VersionId,
@@ -131,12 +132,15 @@ pub(in crate::wire) fn requests() -> Vec<Request> {
         Request::OfferReadCopy { key: key("a"), copy: read_copy(), replaces: true },
         Request::Changes { since: Some(CURSOR), limit: 12 },
         Request::RecordSetCount { formed: 3, last_pool: 0 },
-        Request::TakeTurn { key: key("a"), ticket: 13 },
-        Request::EndTurn { key: key("a"), ticket: 13 },
+        Request::TakeTurn { key: key("a"), ticket: 13, may_share: false },
+        Request::EndTurn { key: key("a"), ticket: 13, committed: None },
         Request::ReadRun { payload, first_block: 256, blocks: 17, keeps: false },
+        Request::TakeTurn { key: key("a"), ticket: 13, may_share: true },
+        Request::EndTurn { key: key("a"), ticket: 13, committed: Some(GRANT) },
     ]
 }
 
+const GRANT: Grant = Grant { queue: 14, arrivals: 15 };
 const CURSOR: ChangeCursor = ChangeCursor { log: 5, position: 6 };
 
 fn read_copy() -> ReadCopy {
@@ -172,7 +176,7 @@ pub(in crate::wire) fn replies() -> Vec<Reply> {
         generation: 3,
         epoch: Epoch(4),
     };
-    let refused = |refusal| Reply::Refused { refusal, digest: Digest::default() };
+    let refused = |refusal| Reply::Refused { refusal, digest: Box::default() };
     let next = Some(ListAfter::Key(key("z")));
     let fingerprint = || PageFingerprint { epoch: Epoch(4), hash: 5, next: next.clone() };
     let listed = ListedSlot { slot: SLOT, certified: true, accepted: Some(record()) };
@@ -210,7 +214,7 @@ pub(in crate::wire) fn replies() -> Vec<Reply> {
         Reply::Digest(digest()),
         Reply::Promised { accepted: Some((BALLOT, record())), copy: None },
         Reply::Accepted { has_shards: true },
-        Reply::Refused { refusal: Refusal::Promised(BALLOT), digest: digest() },
+        Reply::Refused { refusal: Refusal::Promised(BALLOT), digest: Box::new(digest()) },
         refused(Refusal::Taken),
         refused(Refusal::Passed(SLOT, record())),
         refused(Refusal::BaseUnknown),
@@ -231,6 +235,8 @@ pub(in crate::wire) fn replies() -> Vec<Reply> {
         Reply::Closed(vec![Incarnation(7)]),
         Reply::NotCached,
         Reply::Queued,
+        Reply::Granted(GRANT),
+        Reply::Replaced,
         Reply::ReadCopy(ReadCopyState::Absent),
         Reply::ReadCopy(ReadCopyState::Wanted),
         Reply::ReadCopy(ReadCopyState::Present),

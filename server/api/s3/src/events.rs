@@ -193,6 +193,31 @@ impl Notifier {
         }
     }
 
+    /// The object that has replaced `written` in the same commit. The write's event describes that
+    /// instead, because it follows the event of that object.
+    pub(crate) async fn replacement(
+        &self,
+        event_context: &EventContext,
+        what @ (_, bucket, key): EventSubject<'_>,
+        written: &Written,
+    ) -> Option<Version> {
+        if !written.is_replaced || !self.is_wanted(event_context, what) {
+            return None;
+        }
+        let (objects, key) = (self.store.objects(), bytes::Bytes::copy_from_slice(key));
+        Some(Version::read(&Box::pin(objects.head(bucket, &key, None)).await.ok()?))
+    }
+
+    /// As [`Self::replacement`], for the request's object.
+    pub(crate) async fn replacement_of(
+        &self,
+        request: &Request,
+        kind: Kind,
+        written: &Written,
+    ) -> Option<Version> {
+        self.replacement(&request.event_context, what(request, kind), written).await
+    }
+
     /// Publishes a completed multipart upload, with its metadata unless the object was already
     /// replaced.
     pub(crate) async fn announce_completion(

@@ -11,7 +11,7 @@ use basalt_engine::runtime::CoreRuntime;
 use basalt_engine::seam::Spawn;
 use basalt_engine::units::{DriveId, DriveIndex, SetIndex};
 use basalt_net::changes::Changes;
-use basalt_net::cores::{DriveResponse, Serve};
+use basalt_net::cores::Serve;
 use basalt_store::Store;
 use futures_util::FutureExt;
 use futures_util::future::{LocalBoxFuture, join_all};
@@ -60,7 +60,8 @@ pub fn serve(supervisors: CoreSupervisors, changes: Changes) -> Serve {
         }
         None => {
             let error = Error::Unavailable { reason: "no core of this node owns the drive" };
-            DriveResponse::Now(Reply::Failed(error))
+            to.send(drive, Reply::Failed(error));
+            None
         }
     })
 }

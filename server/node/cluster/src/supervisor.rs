@@ -325,7 +325,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
     }
 
     pub async fn handle(self: Rc<Self>, request: Request) -> Reply {
-        match Rc::clone(&self).serve(request) {
+        match self.serve(request) {
             Served::Now(reply) => reply,
             Served::Accepted(drive, pending) => {
                 let _waits = self.meter.waits(Kind::Journal, &self.runtime);
@@ -337,12 +337,12 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
 
     /// Answers a request synchronously if it need not wait.
     #[inline]
-    fn serve(self: Rc<Self>, mut request: Request) -> Served<R, B::Storage> {
+    fn serve(self: &Rc<Self>, mut request: Request) -> Served<R, B::Storage> {
         let unavailable =
             |reason| Served::Now(self.meter.answered(Reply::Failed(Error::Unavailable { reason })));
         let Some(drive) = self.drive() else {
             return match self.holds(&request) {
-                true => Served::Later(Box::pin(self.handle_after_rebuild(request))),
+                true => Served::Later(Box::pin(Rc::clone(self).handle_after_rebuild(request))),
                 false => unavailable("the drive is offline"),
             };
         };
@@ -360,36 +360,50 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
             Screened::Serve => {}
             Screened::Refuse(reason) => return unavailable(reason),
             Screened::Wait(checked) => {
+                let this = Rc::clone(self);
                 return Served::Later(Box::pin(async move {
                     let _ = checked.await;
-                    self.handle(request).await
+                    this.handle(request).await
                 }));
             }
         }
-        let (kind, is_change) = (Kind::of(&request), rollback::is_change(&request));
+        let is_change = rollback::is_change(&request);
         if is_change {
             self.rollback.note_change();
         }
-        match drive.begin(request) {
+        match drive.begin(&request) {
             FastPathResult::Answered(reply) => Served::Now(self.meter.answered(reply)),
             FastPathResult::Until(pending) if is_change && pending.waits_only_for_journal() => {
                 Served::Accepted(drive, pending)
             }
-            FastPathResult::Until(pending) => Served::Later(Box::pin(async move {
-                let _waits = self.meter.waits(kind, &self.runtime);
-                self.finish(&drive, pending).await
-            })),
-            FastPathResult::Later(request) => Served::Later(Box::pin(async move {
-                let _waits = self.meter.waits(kind, &self.runtime);
-                let reply = self.meter.answered(drive.handle_later(request).await);
-                // The watermark may have been raised while the request waited for its turn.
-                if is_change {
-                    self.rollback.note_change();
-                }
-                self.fence_if_failed(&drive);
-                reply
-            })),
+            FastPathResult::Until(pending) => {
+                let (this, kind) = (Rc::clone(self), Kind::of(&request));
+                Served::Later(Box::pin(async move {
+                    let _waits = this.meter.waits(kind, &this.runtime);
+                    this.finish(&drive, pending).await
+                }))
+            }
+            FastPathResult::Later => Served::Later(Rc::clone(self).serve_later(drive, request)),
         }
+    }
+
+    #[inline(never)]
+    fn serve_later(
+        self: Rc<Self>,
+        drive: Rc<Drive<R, B::Storage>>,
+        request: Request,
+    ) -> LocalBoxFuture<'static, Reply> {
+        let (kind, is_change) = (Kind::of(&request), rollback::is_change(&request));
+        Box::pin(async move {
+            let _waits = self.meter.waits(kind, &self.runtime);
+            let reply = self.meter.answered(drive.handle_later(request).await);
+            // The watermark may have been raised while the request waited for its turn.
+            if is_change {
+                self.rollback.note_change();
+            }
+            self.fence_if_failed(&drive);
+            reply
+        })
     }
 
     async fn finish(&self, drive: &Rc<Drive<R, B::Storage>>, pending: PendingReply) -> Reply {

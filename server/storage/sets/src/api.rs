@@ -230,6 +230,8 @@ pub struct Written {
     pub tags: Tags,
     /// Where it is encrypted.
     pub envelope: Option<Envelope>,
+    /// The write has shared the commit of another, which replaced it before anyone could read it.
+    pub is_replaced: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]

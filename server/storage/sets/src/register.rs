@@ -85,6 +85,7 @@ pub struct RegisterState {
     part_groups: RefCell<PartGroupsToCheck>,
     skip_warnings: SkipWarnings,
     contended_keys: RefCell<turns::ContendedKeys>,
+    shared_writes: turns::SharedWrites,
 }
 
 impl RegisterState {
@@ -107,6 +108,7 @@ impl RegisterState {
             part_groups: RefCell::default(),
             skip_warnings: SkipWarnings::default(),
             contended_keys: RefCell::default(),
+            shared_writes: turns::SharedWrites::default(),
         })
     }
 }

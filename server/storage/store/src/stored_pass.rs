@@ -30,7 +30,7 @@ impl StoredPass {
 
     pub(crate) fn from_binary(mut bytes: Bytes) -> Self {
         let finished_ms = bytes.try_get_u64_le().ok().filter(|time| *time > 0);
-        Self { finished_ms, resume_after: Key::from_stored(bytes) }
+        Self { finished_ms, resume_after: Key::from_stored(&bytes) }
     }
 
     pub fn to_json(&self) -> Bytes {
@@ -44,7 +44,7 @@ impl StoredPass {
         let key = serde_json::from_value::<Vec<u8>>(key).ok();
         Self {
             finished_ms: stored["finished_ms"].as_u64(),
-            resume_after: key.and_then(|it| Key::from_stored(it.into())),
+            resume_after: key.and_then(|it| Key::from_stored(&it)),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The reactor's poller on io_uring: poll requests on one ring.
+//! The reactor's poller on io_uring: poll requests, and some reads of files, on one ring.
 //!
 //! Requests are submitted by the system call that sleeps. A poll that may not sleep makes no
 //! system call unless it has requests, or the ring's flags say that the kernel has events.
@@ -17,6 +17,8 @@ use crate::runtime::uring::{NO_MEMORY_PAUSE, new_ring};
 /// In the place of a token.
 const DOORBELL: u64 = u64::MAX;
 const CANCELLATION: u64 = u64::MAX - 1;
+/// Plus the number of a read. Tokens never get this far.
+const FIRST_READ: u64 = 1 << 63;
 
 const READABLE: u32 = libc::POLLIN as u32;
 const WRITABLE: u32 = libc::POLLOUT as u32;
@@ -25,13 +27,40 @@ const BROKEN: u32 = (libc::POLLERR | libc::POLLHUP) as u32;
 pub(in crate::runtime::reactor) struct UringPoller {
     ring: IoUring,
     doorbell: RawFd,
-    /// Requests that are not in the submission queue yet. None points to memory.
+    /// Requests that are not in the submission queue yet.
     backlog: VecDeque<squeue::Entry>,
+    /// Whether a read is among them.
+    has_reads: bool,
+    read_results: VecDeque<(u32, i32)>,
 }
 
 impl UringPoller {
     pub(super) fn new(doorbell: RawFd) -> io::Result<Self> {
-        Ok(Self { ring: new_ring()?, doorbell, backlog: [watch_doorbell(doorbell)].into() })
+        let (ring, backlog) = (new_ring()?, [watch_doorbell(doorbell)].into());
+        Ok(Self { ring, doorbell, backlog, has_reads: false, read_results: VecDeque::new() })
+    }
+
+    /// # Safety
+    /// The read's memory and descriptor stay valid until [`Self::next_read`] has returned `number`.
+    pub(in crate::runtime::reactor) unsafe fn queue_read(
+        &mut self,
+        read: squeue::Entry,
+        number: u32,
+    ) {
+        self.backlog.push_back(read.user_data(FIRST_READ + u64::from(number)));
+        self.has_reads = true;
+    }
+
+    /// The next poll submits what this one could not.
+    pub(in crate::runtime::reactor) fn submit_reads(&mut self) {
+        if self.has_reads {
+            self.fill();
+            self.enter(0, None);
+        }
+    }
+
+    pub(in crate::runtime::reactor) fn next_read(&mut self) -> Option<(u32, i32)> {
+        self.read_results.pop_front()
     }
 
     pub(super) fn watch(&mut self, token: Token, socket: RawFd, interest: Interest) {
@@ -75,9 +104,10 @@ impl UringPoller {
         while !queue.is_full()
             && let Some(request) = self.backlog.pop_front()
         {
-            // SAFETY: the request points to no memory.
+            // SAFETY: only a read points to memory, and its caller keeps that.
             unsafe { queue.push(&request) }.expect("the queue is not full");
         }
+        self.has_reads &= !self.backlog.is_empty();
     }
 
     /// Submits the queue, has the kernel post its completions, and waits for `wanted` of them.
@@ -110,6 +140,9 @@ impl UringPoller {
                 (CANCELLATION, _) | (DOORBELL, true) => {}
                 // The kernel ends a multishot request when the completion queue overflows.
                 (DOORBELL, false) => self.backlog.push_back(watch_doorbell(self.doorbell)),
+                (read @ FIRST_READ.., _) => {
+                    self.read_results.push_back((read as u32, completion.result()));
+                }
                 (token, false) => report(token),
                 (_, true) if events & (WRITABLE | BROKEN) == 0 => {}
                 (token, true) => {

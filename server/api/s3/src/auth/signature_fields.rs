@@ -11,6 +11,7 @@ use http::HeaderMap;
 use super::denied;
 use crate::error::{Code, S3Error};
 use crate::protocol::extensions::FORCE;
+use crate::protocol::headers::HeaderLookup;
 use crate::protocol::signature::sigv4::{self, Scope};
 use crate::protocol::target::Query;
 
@@ -182,8 +183,7 @@ pub(super) fn check_signed_headers(
 ) -> Result<(), S3Error> {
     for name in names {
         let is_lower_case = !name.bytes().any(|byte| byte.is_ascii_uppercase());
-        let is_there = headers.contains_key(*name) || *name == sigv4::EXPECT;
-        if !is_lower_case || !is_there {
+        if !is_lower_case || !(headers.has(name) || *name == sigv4::EXPECT) {
             let text = format!("The signed header '{name}' is not in the request.");
             return Err(denied(text));
         }
@@ -248,7 +248,7 @@ pub(super) fn single_header<'a>(
     headers: &'a HeaderMap,
     name: &str,
 ) -> Result<Option<&'a str>, S3Error> {
-    let mut values = headers.get_all(name).iter();
+    let mut values = headers.values_of(name);
     let first = values.next();
     if values.next().is_some() {
         let text = format!("The header {name} occurs more than once.");

@@ -121,7 +121,8 @@ impl ObjectApi {
         };
         let mut answer =
             self.copied("CopyObjectResult", &written, &source, request.header(IF_PLAIN));
-        let version = || Version::written(&written, class, metadata);
+        let replacement = self.events.replacement_of(request, Kind::Copy, &written).await;
+        let version = || replacement.unwrap_or_else(|| Version::written(&written, class, metadata));
         self.events.announce_response(request, Kind::Copy, &answer, version);
         set_written_version(&mut answer, written.name);
         encryption::set_encryption_headers(&mut answer, written.envelope.as_ref(), headers);

@@ -140,18 +140,14 @@ impl ObjectApi {
         drop(source);
         match (written, file.fault()) {
             (Ok(written), _) => {
-                self.events.announce_of(
-                    (&event_context, request),
-                    (Kind::Post, bucket, key.as_bytes()),
-                    || {
-                        Version::written(
-                            &written,
-                            class,
-                            attributes::metadata(&headers, self.auth.compat.get())
-                                .unwrap_or_default(),
-                        )
-                    },
-                );
+                let what = (Kind::Post, bucket.as_str(), key.as_bytes());
+                let replacement = self.events.replacement(&event_context, what, &written).await;
+                self.events.announce_of((&event_context, request), what, || {
+                    let metadata = || attributes::metadata(&headers, self.auth.compat.get());
+                    replacement.unwrap_or_else(|| {
+                        Version::written(&written, class, metadata().unwrap_or_default())
+                    })
+                });
                 event_context.pending.stored().await?;
                 let location = self.endpoint.location(request, bucket, key.as_bytes());
                 let mut answer = posted(&form, bucket, &key, location, &written);

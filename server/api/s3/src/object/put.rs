@@ -59,12 +59,12 @@ impl ObjectApi {
             }
             false => store.uploads().put(put, extension, &mut body).await?,
         };
+        let replacement = self.events.replacement_of(request, Kind::Put, &written).await;
         self.events.announce(request, Kind::Put, || {
-            Version::written(
-                &written,
-                class,
-                attributes::metadata(&request.headers, self.auth.compat.get()).unwrap_or_default(),
-            )
+            let metadata = || attributes::metadata(&request.headers, self.auth.compat.get());
+            replacement.unwrap_or_else(|| {
+                Version::written(&written, class, metadata().unwrap_or_default())
+            })
         });
         let mut answer = write_response(&written);
         encryption::set_encryption_headers(

@@ -174,8 +174,9 @@ impl ObjectApi {
         let store = store.for_client(plan.request.is_anonymous);
         let extension = plan.extension().expect("that was checked before the first entry").clone();
         let written = store.objects().put_extended(put, extension, content).await?;
+        let replacement = self.events.replacement(event_context, what, &written).await;
         self.events.announce_of((event_context, headers), what, || {
-            Version::written(&written, class, metadata)
+            replacement.unwrap_or_else(|| Version::written(&written, class, metadata))
         });
         Ok(())
     }

@@ -40,7 +40,7 @@ impl Overflow {
         let mut metadata = record.metadata();
         let is_open = metadata.try_get_u8().ok()? == 0 && record.kind() == Kind::Data;
         let home = (SetIndex(metadata.try_get_u16_le().ok()?), metadata.try_get_u64_le().ok()?);
-        let owner = Key::from_stored(metadata)?;
+        let owner = Key::from_stored(&metadata)?;
         Some(Self { key, record, owner, payload, home, is_open })
     }
 

@@ -120,7 +120,7 @@ impl Upload {
         let (state, attributes) = match state {
             1 => (State::Open, bytes),
             2 | 3 => {
-                let object = with_wrapped_key(&Record::decode(object).ok()?, wrapped_key);
+                let object = with_wrapped_key(&Record::decode(&object).ok()?, wrapped_key);
                 let attributes = object.metadata();
                 let is_completed = state == 3;
                 let state = match is_completed {

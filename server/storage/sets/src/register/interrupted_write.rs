@@ -78,12 +78,14 @@ impl Registers {
                 }
                 Err(error) => {
                     tracing::debug!(set = set.0, ?key, ?ended, %error, "write not decided yet");
-                    self.recover_from(set, key, ended, &mut has_waited).await?;
+                    Box::pin(self.recover_from(set, key, ended, &mut has_waited)).await?;
                 }
             }
             let mut context = match self.proposal_context(set, key).await {
                 Err(Error::Moved) => {
-                    match self.resolve_moved_write(set, key, update.proposed(), has_copy).await? {
+                    match Box::pin(self.resolve_moved_write(set, key, update.proposed(), has_copy))
+                        .await?
+                    {
                         MovedWrite::Resume(context) => context,
                         MovedWrite::Ended(Effect::Done) => return ends(Outcome::Written(slot)),
                         MovedWrite::Ended(known) => {

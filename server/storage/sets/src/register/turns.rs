@@ -1,15 +1,21 @@
 //! Makes the writers of a contended key take turns, because ballots that race mostly outbid each
 //! other. One drive, chosen by the key's hash, keeps the queue.
 //!
-//! A writer queues after it has lost a race, or if its core has just seen the key contended.
-//! Safety does not depend on turns.
+//! A writer queues after it has lost a race, if its core has just seen the key contended, or if it
+//! could share the commit of another write of its core. [`basalt_engine::turn_queue`] says why
+//! sharing is safe. Otherwise safety does not depend on turns.
 
+use std::cell::RefCell;
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use basalt_engine::checksum::crc64;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::{Clock, Moment, Random};
 use basalt_engine::subset::DriveSet;
+use basalt_engine::turn_queue::Grant;
 use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex, Slot};
 
 use super::Registers;
@@ -36,12 +42,30 @@ pub struct Turn<'a> {
     /// The drive that keeps the queue, and this write's ticket there.
     ticket: Option<(DriveIndex, u64)>,
     has_met_others: bool,
+    may_share: bool,
+    /// What the drive of `ticket` has granted before the latest read.
+    grant: Option<Grant>,
+    has_committed: bool,
 }
+
+/// The keys that this core's sharing writes are committing or waiting for, each with their number.
+#[derive(Default)]
+pub(super) struct SharedWrites(RefCell<HashMap<Key, u32, ahash::RandomState>>);
 
 impl Registers {
     /// Costs nothing until the write has to queue.
     pub fn turn<'a>(&'a self, set: SetIndex, key: &'a Key) -> Turn<'a> {
-        Turn { registers: self, set, key, deadline: None, ticket: None, has_met_others: false }
+        Turn {
+            registers: self,
+            set,
+            key,
+            deadline: None,
+            ticket: None,
+            has_met_others: false,
+            may_share: false,
+            grant: None,
+            has_committed: false,
+        }
     }
 
     pub(super) fn note_contention(&self, key: &Key) {
@@ -63,19 +87,46 @@ fn has_queue(key: &Key) -> bool {
 }
 
 impl Turn<'_> {
+    /// Lets the write share a commit with others. Returns whether this core has such another.
+    pub(super) fn share(&mut self) -> bool {
+        assert!(self.ticket.is_none() && !self.may_share, "a write shares from its start");
+        self.may_share = true;
+        let mut writes = self.registers.state.shared_writes.0.borrow_mut();
+        let count = writes.entry(self.key.clone()).or_default();
+        *count += 1;
+        *count > 1
+    }
+
+    /// For a write that has come to need a commit of its own. It loses its place if it had shared.
+    pub(super) fn without_sharing(self) -> Self {
+        if self.may_share { self.registers.turn(self.set, self.key) } else { self }
+    }
+
+    /// Ends the turn of a write that has committed after its latest wait.
+    pub(super) fn end_with_commit(mut self) {
+        self.has_committed = true;
+    }
+
     /// Waits for the turn, and then reads the key again. `before` is the slot of its last known head.
     pub(super) async fn wait(&mut self, before: Slot) -> Result<KeyRead> {
+        assert!(!self.may_share, "a write that shares may be replaced");
+        Ok(self.wait_unless_replaced(before).await?.expect("only a write that shares is replaced"))
+    }
+
+    /// As [`Self::wait`]. `None` if the write has shared another's commit, and is complete.
+    pub(super) async fn wait_unless_replaced(&mut self, before: Slot) -> Result<Option<KeyRead>> {
         let now = self.registers.runtime().now();
         let deadline = *self.deadline.get_or_insert(now.plus(RACES_DEADLINE));
         if now >= deadline {
             return Err(Error::Busy);
         }
-        if has_queue(self.key) {
-            self.queue(deadline).await;
+        if has_queue(self.key) && self.queue(deadline).await.is_break() {
+            self.has_met_others = true;
+            return Ok(None);
         }
         let read = self.registers.read_key(self.set, self.key).await?;
         self.has_met_others |= read.slot() != before;
-        Ok(read)
+        Ok(Some(read))
     }
 
     /// As [`Self::wait`], for a write that takes several steps between its read and its proposal,
@@ -93,8 +144,11 @@ impl Turn<'_> {
         Ok(read)
     }
 
-    /// Returns without the turn at the deadline, or if no drive keeps a queue.
-    async fn queue(&mut self, deadline: Moment) {
+    /// Returns without the turn at the deadline, or if no drive keeps a queue. Breaks if the write
+    /// has been replaced.
+    async fn queue(&mut self, deadline: Moment) -> ControlFlow<()> {
+        let may_share = self.may_share;
+        self.grant = None;
         let (sets, clock, set) = (self.registers.sets(), self.registers.runtime(), self.set);
         let drives = sets.drive_count(set) as u64;
         let first = crc64(self.key.as_bytes()) % drives;
@@ -103,11 +157,16 @@ impl Turn<'_> {
         for drive in (0..drives).map(|step| DriveIndex(((first + step) % drives) as u8)) {
             while clock.now() < deadline && !silent.contains(drive) {
                 self.ticket = Some((drive, ticket));
-                let request = || Request::TakeTurn { key: key.clone(), ticket };
+                let request = || Request::TakeTurn { key: key.clone(), ticket, may_share };
                 let asked_at = clock.now();
                 let hung_after = sets.timeout(set, HUNG_AFTER);
                 match sets.poll(set, DriveSet::one(drive), hung_after, request).await[..] {
-                    [(_, Reply::Done)] => return,
+                    [(_, Reply::Done)] => return ControlFlow::Continue(()),
+                    [(_, Reply::Granted(grant))] => {
+                        self.grant = Some(grant);
+                        return ControlFlow::Continue(());
+                    }
+                    [(_, Reply::Replaced)] if may_share => return ControlFlow::Break(()),
                     [(_, Reply::Queued)] => {}
                     [] => {
                         if clock.now().since(asked_at) >= hung_after {
@@ -119,14 +178,25 @@ impl Turn<'_> {
                 }
             }
         }
+        ControlFlow::Continue(())
     }
 }
 
 impl Drop for Turn<'_> {
     fn drop(&mut self) {
         if let Some((drive, ticket)) = self.ticket {
-            let end = Request::EndTurn { key: self.key.clone(), ticket };
+            let committed = self.grant.filter(|_| self.has_committed);
+            let end = Request::EndTurn { key: self.key.clone(), ticket, committed };
             self.registers.sets().mailbox().notify(self.set, vec![(drive, end)]);
+        }
+        let mut writes = self.registers.state.shared_writes.0.borrow_mut();
+        if self.may_share
+            && let Entry::Occupied(mut count) = writes.entry(self.key.clone())
+        {
+            *count.get_mut() -= 1;
+            if *count.get() == 0 {
+                count.remove();
+            }
         }
         if self.has_met_others {
             self.registers.note_contention(self.key);

@@ -55,6 +55,8 @@ pub struct Write {
     refers_to: Vec<Layout>,
     /// Whether the payload is on another set than the key, where an overflow record keeps it alive.
     overflows: bool,
+    /// See [`Self::sharing_commit`].
+    may_share: bool,
 }
 
 impl Write {
@@ -80,12 +82,22 @@ impl Write {
             versioning: None,
             refers_to: Vec::new(),
             overflows: false,
+            may_share: false,
         }
     }
 
     /// Marks the record as a new object version in a bucket with this versioning state.
     pub fn in_bucket(self, versioning: Versioning) -> Self {
         Self { versioning: Some(versioning), ..self }
+    }
+
+    /// Lets an unconditional write of an unversioned object share the commit of another that overlaps
+    /// it. It then counts as written and replaced, and decides no record.
+    pub fn sharing_commit(self) -> Self {
+        let may_share = self.condition == Condition::None
+            && self.versioning == Some(Versioning::Unset)
+            && self.record.kind() == Kind::Data;
+        Self { may_share, ..self }
     }
 
     /// Declares payloads that the record is the first to refer to, without listing them. They were
@@ -206,12 +218,14 @@ impl Registers {
         let this = self.clone();
         self.runtime().spawn(async move {
             let payloads: Vec<(PayloadId, Vec<DriveIndex>)> = staged_payloads(&write);
+            let may_share = write.may_share;
             let result = this.write_to_end(set, write).await;
-            // Keep the payload after a move, because the caller may copy it to the new set.
-            if let Err(error) = &result
-                && error.effect() == Effect::NotDone
-                && *error != Error::Moved
-            {
+            let is_unused = match &result {
+                Ok(decided) => may_share && decided.is_none(),
+                // Keep the payload after a move, because the caller may copy it to the new set.
+                Err(error) => error.effect() == Effect::NotDone && *error != Error::Moved,
+            };
+            if is_unused {
                 for (payload, drives) in payloads {
                     this.sets().discard(set, payload, &drives);
                 }
@@ -238,10 +252,15 @@ impl Registers {
         let mut turn = self.turn(set, &key);
         // A write that depends on one record is retried by its caller, which may have the turn.
         let is_bound = next_slot_only || matches!(condition, Condition::Record(_));
-        if !is_bound && self.is_contended(&key) {
-            before = Box::pin(turn.wait(before.slot())).await?;
+        let may_share = write.may_share && !keeps_versions(Versioning::Unset, before.head());
+        let has_company = may_share && turn.share();
+        if has_company || !is_bound && self.is_contended(&key) {
+            let Some(read) = Box::pin(turn.wait_unless_replaced(before.slot())).await? else {
+                return Ok(None);
+            };
+            before = read;
         } else if before.is_elsewhere || is_old {
-            before = self.read_key(set, &key).await?;
+            before = Box::pin(self.read_key(set, &key)).await?;
             if has_lost_slot(&before) {
                 return Err(Error::Busy);
             }
@@ -251,7 +270,15 @@ impl Registers {
             && keeps_versions(versioning, before.found.head.as_ref())
         {
             let found = before.found;
-            return self.write_version(turn, own, condition, found, versioning, uncommitted).await;
+            return Box::pin(self.write_version(
+                turn,
+                own,
+                condition,
+                found,
+                versioning,
+                uncommitted,
+            ))
+            .await;
         }
         let (may_meet_versions, ends_forwarding) =
             (write.versioning.is_some(), write.ends_forwarding);
@@ -279,7 +306,7 @@ impl Registers {
             let (outcome, asked) = self.run_write(set, &key, &mut update, &mut uncommitted).await?;
             match outcome {
                 Outcome::Written(slot) => {
-                    drop(turn);
+                    turn.end_with_commit();
                     self.spread_certificate(set, key, own.record.clone(), update, asked);
                     return Ok(Some((slot, own.record)));
                 }
@@ -294,21 +321,29 @@ impl Registers {
                         // The bucket began to keep versions meanwhile.
                         let found = FoundHead { head, answered: DriveSet::EMPTY, ..found };
                         let versioning = Versioning::Unset;
-                        return self
-                            .write_version(turn, own, condition, found, versioning, uncommitted)
-                            .await;
+                        return Box::pin(self.write_version(
+                            turn,
+                            own,
+                            condition,
+                            found,
+                            versioning,
+                            uncommitted,
+                        ))
+                        .await;
                     }
                     return condition.check(live(head.as_ref())).map(|()| None);
                 }
                 Outcome::Nothing => return Ok(None),
                 Outcome::Busy if next_slot_only => return Err(Error::Busy),
                 Outcome::Busy => {
-                    found = Box::pin(turn.wait(KeyRead::of_found(found).slot())).await?.found;
+                    let waiting = turn.wait_unless_replaced(KeyRead::of_found(found).slot());
+                    let Some(read) = Box::pin(waiting).await? else { return Ok(None) };
+                    found = read.found;
                 }
                 Outcome::Ended(ended) => {
                     maps += 1;
-                    self.recover_from(set, &key, ended, &mut has_waited).await?;
-                    let read = self.read_key(set, &key).await?;
+                    Box::pin(self.recover_from(set, &key, ended, &mut has_waited)).await?;
+                    let read = Box::pin(self.read_key(set, &key)).await?;
                     if has_lost_slot(&read) {
                         return Err(Error::Busy);
                     }
@@ -323,7 +358,7 @@ impl Registers {
     /// because its lineage depends on the head that it follows.
     async fn write_version(
         &self,
-        mut turn: Turn<'_>,
+        turn: Turn<'_>,
         own: Value,
         condition: Condition,
         found: FoundHead,
@@ -334,6 +369,7 @@ impl Registers {
         let versioning =
             if versioning == Versioning::Unset { Versioning::Suspended } else { versioning };
         let (Value { record, copy }, set, key) = (own, turn.set, turn.key);
+        let mut turn = turn.without_sharing();
         let mut read = KeyRead::of_found(found);
         let (mut maps, mut has_waited) = (0, false);
         while maps < MAPS_MAX {

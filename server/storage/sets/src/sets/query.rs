@@ -201,6 +201,17 @@ impl ErasureSets {
         self.ask_by(<dyn Mailbox>::send, set, requests)
     }
 
+    /// As [`Self::ask`], for requests that may wait for others, so that their time says nothing.
+    pub(crate) fn ask_untimed(
+        &self,
+        set: SetIndex,
+        requests: Vec<(DriveIndex, Request)>,
+    ) -> DriveQuery {
+        let open = requests.iter().map(|(drive, _)| *drive).collect();
+        let replies = self.mailbox().send(set, requests);
+        DriveQuery { replies, open, ..DriveQuery::nothing(set, self.runtime().now()) }
+    }
+
     /// As [`Self::ask`], for callers that fail without the replies ([`Mailbox::send_required`]).
     pub(crate) fn send_required(
         &self,

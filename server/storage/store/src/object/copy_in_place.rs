@@ -108,6 +108,7 @@ impl WritableKey {
             Err(Error::PreconditionFailed | Error::NoSuchKey) => Ok(InPlaceCopy::SourceChanged),
             Err(error) => Err(error),
             Ok(()) => Ok(InPlaceCopy::Written(Box::new(Written {
+                is_replaced: false,
                 etag: fields.etag,
                 version: fields.version,
                 name: None,

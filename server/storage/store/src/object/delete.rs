@@ -108,7 +108,8 @@ impl WritableKey {
     ) -> Result<Deleted> {
         let key = Key::new(Keyspace::Objects, bucket.incarnation, &deletion.key);
         let condition = deletion.condition.clone();
-        let before = self.registers().read_key(self.place.set, &key).await?;
+        let (set, first_drive) = (self.place.set, self.place.first_drive);
+        let before = self.registers().read_key_to_put(set, &key, first_drive).await?;
         let versioning = bucket.versioning_of(&deletion.key);
         let keeps = keeps_versions(versioning, before.head());
         // Deletions by lifecycle rules are not replicated: each store applies its own rules.

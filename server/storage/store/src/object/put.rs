@@ -241,18 +241,30 @@ impl Objects {
         let condition = put.condition;
         let write = Write::staged(key, Record::encode(&fields), condition, &before, staged.copy);
         let write = write.in_bucket(bucket.versioning_of(&put.key));
+        let write = if original.is_none() { write.sharing_commit() } else { write };
         let decided =
             home.objects().commit_staged((&put.bucket, &put.key), home.place.set, write).await;
         self.replication_queue().catch_up_behind_write(&put.bucket, bucket.replication, begun);
         let decided = decided?;
-        if let Some(quota) = quota {
+        let is_replaced = decided.is_none();
+        if let Some(quota) = quota.filter(|_| !is_replaced) {
             quota.written();
         }
         let name = decided.and_then(|(slot, record)| response_version(slot, &record));
         let (etag, version, size) = (fields.etag, fields.version, fields.size);
         let (modified_ms, tags) = (fields.modified_ms, put.tags);
         let (checksums, envelope) = (staged.checksums, object_key.map(|key| key.envelope));
-        Ok(Written { etag, version, name, checksums, size, modified_ms, tags, envelope })
+        Ok(Written {
+            etag,
+            version,
+            name,
+            checksums,
+            size,
+            modified_ms,
+            tags,
+            envelope,
+            is_replaced,
+        })
     }
 
     fn version_fields(&self, put: &Put, staged: &Staged) -> Fields {

@@ -358,6 +358,7 @@ pub(super) fn leave_to_sweep(names: &UploadLocation, removed: Result<()>) {
 
 fn written(record: &Record, slot: Slot) -> Written {
     Written {
+        is_replaced: false,
         etag: record.etag(),
         version: record.version(),
         name: response_version(slot, record),

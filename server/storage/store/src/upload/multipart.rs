@@ -283,7 +283,17 @@ impl Uploads {
             let checksums = staged.checksums;
             let Fields { etag, version, modified_ms, .. } = fields;
             let (tags, envelope) = (Vec::new(), upload.envelope);
-            Ok(Written { etag, version, name: None, checksums, size, modified_ms, tags, envelope })
+            Ok(Written {
+                etag,
+                version,
+                name: None,
+                checksums,
+                size,
+                modified_ms,
+                tags,
+                envelope,
+                is_replaced: false,
+            })
         })
     }
 

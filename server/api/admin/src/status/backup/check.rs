@@ -97,7 +97,7 @@ impl Marker {
     }
 
     fn stored_key(&self) -> Option<Key> {
-        Key::from_stored(BASE64.decode(self.key.as_ref()?).ok()?.into())
+        Key::from_stored(&BASE64.decode(self.key.as_ref()?).ok()?)
     }
 
     fn encode(&self) -> String {

@@ -119,7 +119,9 @@ impl PayloadIo {
         let expects_copy = policy.expects_copy(key.bucket());
         let room = expects_copy.then(|| self.read_budget().try_admit_spare(bytes)).flatten();
         let bytes_max = if room.is_some() { bytes as u32 } else { 0 };
-        let query = sets.ask(set, vec![(drive, Request::ReadCopy { key: key.clone(), bytes_max })]);
+        let request = vec![(drive, Request::ReadCopy { key: key.clone(), bytes_max })];
+        let query =
+            if room.is_some() { sets.ask(set, request) } else { sets.ask_untimed(set, request) };
         Some(Box::new(ReadCopyRequest {
             set,
             drive,

@@ -56,7 +56,7 @@ impl Range {
 }
 
 fn position(bytes: &[u8]) -> ListAfter {
-    ListAfter::Key(Key::from_stored(bytes.to_vec().into()).expect("it lies between two keys"))
+    ListAfter::Key(Key::from_stored(bytes).expect("it lies between two keys"))
 }
 
 /// The mean of two big-endian numbers of one length, if it is above `low`.

@@ -1,0 +1,102 @@
+//! Decides how long a node keeps a drive's reply back, so that the replies to one batch share a frame.
+//!
+//! The first reply waits a little longer than it has taken itself. A drive that has missed such a
+//! deadline is not waited for until it is prompt again, so a slow or hung drive delays the others once.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use basalt_engine::seam::Moment;
+use basalt_engine::subset::DriveSet;
+use basalt_engine::units::{DriveIndex, SET_DRIVES_MAX, SetIndex};
+
+/// With the first reply's own time, this is below the delay after which a reader asks other drives.
+const WAIT_MIN: Duration = Duration::from_millis(1);
+const WAIT_MAX: Duration = Duration::from_millis(10);
+/// A larger reply is worth a frame of its own, and the sooner it leaves, the sooner it is verified.
+const REPLY_BYTES_MAX: usize = 64 << 10;
+
+/// For each drive that one connection asks, the earliest deadline that it has not met yet.
+#[derive(Default)]
+pub(crate) struct Deadlines(BTreeMap<SetIndex, [Option<Moment>; SET_DRIVES_MAX]>);
+
+/// The replies to one batch.
+pub(crate) struct ReplyGroup {
+    set: SetIndex,
+    open: DriveSet,
+    asked_at: Moment,
+    /// Set by the first reply.
+    deadline: Option<Moment>,
+}
+
+impl ReplyGroup {
+    pub(crate) fn new(set: SetIndex, drives: DriveSet, now: Moment) -> Self {
+        Self { set, open: drives, asked_at: now, deadline: None }
+    }
+
+    pub(crate) fn is_complete(&self) -> bool {
+        self.open.is_empty()
+    }
+
+    /// Notes a reply of `bytes`. Returns until when it may wait; `None` if it is sent now.
+    pub(crate) fn on_reply(
+        &mut self,
+        deadlines: &mut Deadlines,
+        (drive, bytes): (DriveIndex, usize),
+        now: Moment,
+    ) -> Option<Moment> {
+        self.open.remove(drive);
+        let wait = || (WAIT_MIN + now.since(self.asked_at)).min(WAIT_MAX);
+        let deadline = *self.deadline.get_or_insert_with(|| now.plus(wait()));
+        if now > deadline {
+            return None;
+        }
+        let unmet = deadlines.0.entry(self.set).or_default();
+        unmet[usize::from(drive.0)] = None;
+        if bytes > REPLY_BYTES_MAX {
+            return None;
+        }
+        let mut is_awaited = false;
+        for other in self.open.iter() {
+            is_awaited |= now < *unmet[usize::from(other.0)].get_or_insert(deadline);
+        }
+        is_awaited.then_some(deadline)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(micros: u64) -> Moment {
+        Moment(0).plus(Duration::from_micros(micros))
+    }
+
+    /// Asks three drives at `start`. Returns the deadlines of the replies, which come after these times.
+    fn ask(deadlines: &mut Deadlines, start: u64, replies: &[u64]) -> Vec<Option<Moment>> {
+        let mut group = ReplyGroup::new(SetIndex(0), DriveSet::all(3), at(start));
+        let reply =
+            |(after, drive)| group.on_reply(deadlines, (DriveIndex(drive), 0), at(start + after));
+        replies.iter().zip(0..).map(reply).collect()
+    }
+
+    #[test]
+    fn replies_wait_for_the_last_one_or_a_deadline() {
+        let deadline = Some(at(1_200));
+        assert_eq!(ask(&mut Deadlines::default(), 0, &[100, 150, 900]), [deadline, deadline, None]);
+        assert_eq!(ask(&mut Deadlines::default(), 0, &[100, 1_300]), [deadline, None]);
+        assert_eq!(ask(&mut Deadlines::default(), 0, &[500_000]), [Some(at(510_000))]);
+    }
+
+    #[test]
+    fn a_slow_or_hung_drive_delays_the_others_once_until_it_is_prompt_again() {
+        for late in [&[100, 100, 5_000][..], &[100, 100]] {
+            let deadlines = &mut Deadlines::default();
+            let mut second_waits = |start, replies| ask(deadlines, start, replies)[1].is_some();
+            assert!(second_waits(0, late));
+            assert!(!second_waits(10_000, late));
+            assert!(!second_waits(20_000, &[100, 100, 200]));
+            assert!(second_waits(30_000, &[100, 100, 200]));
+        }
+    }
+}
