@@ -233,6 +233,9 @@ fn read_copies(seed: u64) -> Ran {
         options.workload.clients = options.workload.clients.max(2);
         options.workload.operations = 20;
         options.workload.weights.get = 12;
+        let marks = [None, Some(None), Some(Some(4))];
+        options.workload.training =
+            marks[seed as usize / 8 % 3].map(|data_shards| basalt_store::Training { data_shards });
         if seed.is_multiple_of(5) {
             options.workload.rest_max = Duration::from_millis(100);
         }

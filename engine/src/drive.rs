@@ -391,7 +391,10 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self.state.borrow_mut().closing = true;
         let closed = match self.damaged() {
             Some(_) => Ok(()),
-            None => self.checkpoint().await,
+            None => {
+                self.read_copier.save_at_close(self).await;
+                self.checkpoint().await
+            }
         };
         self.shut_down().await;
         closed

@@ -1,10 +1,11 @@
 //! Read copies: whole, disposable copies of small erasure-coded payloads, which are read with one
 //! drive read instead of one per data shard. This file has the types that cross cores and nodes.
 //!
-//! A copy lives in the free space of one drive, and only that drive's memory knows of it. It is never
+//! A copy lives in the free space of one drive, and only its segment's [`directory`] lists it. It is never
 //! journalled, scrubbed, healed or counted as redundancy. The drive finds it by key, without its index,
 //! so it may belong to a superseded version: the reader compares it with the quorum's record.
 
+pub(crate) mod directory;
 mod history;
 pub(crate) mod table;
 
@@ -16,6 +17,8 @@ use crate::units::PayloadId;
 
 /// The longest payload that gets a read copy.
 pub const READ_COPY_BYTES_MAX: u64 = 512 << 10;
+/// With fewer data shards, a copy saves too little to be worth its write.
+pub const READ_COPY_DATA_SHARDS_MIN: u8 = 4;
 
 /// The stored bytes of a payload, so ciphertext if the object is encrypted.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -53,4 +56,15 @@ pub enum ReadCopyState {
     Present,
     /// The copy, unverified.
     Attached(ReadCopy),
+}
+
+/// Why a copy is offered to a drive.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum OfferReason {
+    /// The drive wanted it. If the drive has one by now, it keeps that.
+    Wanted,
+    /// The sender got an unusable copy from the drive.
+    Replacement,
+    /// The bucket holds training data. The copy is stored whenever there is room, and stays unread.
+    Training,
 }

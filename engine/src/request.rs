@@ -10,7 +10,7 @@ use crate::buffer::{Buffer, SharedBuffer};
 use crate::changes::{ChangeCursor, Changes};
 use crate::checksum::small_shard;
 use crate::error::Error;
-use crate::read_copy::{ReadCopy, ReadCopyState};
+use crate::read_copy::{OfferReason, ReadCopy, ReadCopyState};
 use crate::record::{Layout, Record};
 use crate::removed_pools::RemovedPools;
 use crate::snapshot;
@@ -191,12 +191,17 @@ pub enum Request {
         key: Key,
         bytes_max: u32,
     },
-    /// Offers a read copy. The reply is immediate, and does not say whether the drive stores it.
+    /// Offers a read copy. The reply does not say whether the drive stores it. Only for training
+    /// data does it wait until the drive can queue the copy.
     OfferReadCopy {
         key: Key,
         copy: ReadCopy,
-        /// The sender got an unusable copy from the drive. Otherwise the drive keeps the one that it has.
-        replaces: bool,
+        reason: OfferReason,
+    },
+    /// Declares the payload training data. The reply says whether the drive has or wants its read copy.
+    KeepReadCopy {
+        key: Key,
+        payload: PayloadId,
     },
     /// Which of these payloads are here, durably.
     Holds {

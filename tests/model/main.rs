@@ -23,6 +23,7 @@ mod message;
 mod purging;
 mod rules;
 mod setups;
+mod sharing;
 mod single_events;
 mod steps;
 mod trace;

@@ -36,7 +36,9 @@ mod secret_rotation;
 mod shared_reads;
 mod skipped_items;
 mod slow_clients;
+mod small_requests;
 mod small_updates;
+mod training;
 mod truncated;
 mod unrecoverable;
 

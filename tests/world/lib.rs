@@ -470,6 +470,13 @@ async fn make_buckets(shared: &Rc<Shared>) {
             },
             made => drop(made.expect("a sound node makes buckets")),
         }
+        while let Some(training) = shared.options.training {
+            match store.buckets().set_training(bucket, Some(training)).await {
+                Err(Error::Unknown { .. } | Error::Conflict) => {}
+                Ok(()) | Err(Error::NotUpgraded { .. }) => break,
+                Err(error) => panic!("a sound node marks buckets: {error}"),
+            }
+        }
     }
     let start = node.cores[0].now();
     let bucket = clients::BUCKETS[versions::KEEPS];

@@ -214,6 +214,7 @@ fn draw_workload(prng: &mut Prng) -> Workload {
         bytes_max: [COPY, COPY, 70_000, 700_000, 4 << 20][prng.index(5)],
         rest_max: Duration::ZERO,
         rereads_samples: false,
+        training: None,
         reads_in_groups: false,
         is_compressible: false,
         reduced_redundancy: prng.coin(),

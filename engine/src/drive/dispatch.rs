@@ -77,9 +77,12 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             | Request::DigestWithShard { .. }
             | Request::ReadSmall { .. }
             | Request::ReadCopy { .. } => unreachable!("it was answered"),
-            Request::OfferReadCopy { key, copy, replaces } => {
-                self.read_copier.offer(self, &key, copy, replaces);
+            Request::OfferReadCopy { key, copy, reason } => {
+                self.read_copier.offer(self, &key, copy, reason).await;
                 Ok(Reply::Done)
+            }
+            Request::KeepReadCopy { key, payload } => {
+                Ok(Reply::ReadCopy(self.read_copier.keep(self, &key, payload)))
             }
             Request::TakeTurn { key, ticket, may_share } => {
                 Ok(self.turns.take(&self.runtime, key, ticket, may_share).await)

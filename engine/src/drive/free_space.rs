@@ -217,7 +217,10 @@ impl<R: Runtime> Space<R> {
         }
         drive.state.borrow_mut().segments.collect(drive.journal.durable_reached());
         drive.compactor.start_if_short(drive);
-        if drive.storage.is_sparse() && !self.is_needed_by_healing(&drive.state.borrow(), now) {
+        if drive.storage.is_sparse()
+            && !self.is_needed_by_healing(&drive.state.borrow(), now)
+            && !drive.read_copier.is_restoring()
+        {
             let unneeded = self.unneeded.replace(drive.state.borrow().segments.empty_here());
             self.growth.start(drive, async move |drive| {
                 let provisioned = Self::provision(drive, unneeded).await;

@@ -267,12 +267,14 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             tracing::error!(%damage, "the drive is damaged and serves reads only");
             return Ok(());
         }
+        let mut ranges = Vec::new();
         if self.storage.is_sparse() {
-            let ranges = self.storage.unreserved().await?;
+            ranges = self.storage.unreserved().await?;
             let segments = &mut self.state.borrow_mut().segments;
-            ranges.into_iter().for_each(|range| segments.note_unreserved(range));
+            ranges.iter().for_each(|range| segments.note_unreserved(*range));
         }
         self.space.measure(self).await;
+        self.read_copier.restore(self, &ranges).await;
         let life = {
             let mut state = self.state.borrow_mut();
             state.superblock.life += 1;

@@ -11,6 +11,7 @@ use super::{Drive, PendingReply, State};
 use crate::acceptor::KeyState;
 use crate::error::Result;
 use crate::format::{Entry, Origin};
+use crate::index::Index;
 use crate::index::memory::RequiredRows;
 use crate::index::{KeyUpdate, PayloadLocation, StoredPayload};
 use crate::journal::{Mutation, Reservation};
@@ -318,6 +319,8 @@ impl State {
         change: impl FnOnce(&mut KeyState) -> T,
     ) -> KeyUpdate<T> {
         let before = self.index.key(key).map(superseded::before).unwrap_or_default();
+        let newest = |index: &Index| index.key(key)?.records().last().map(Record::operation);
+        let newest_before = self.read_copies.is_in_use().then(|| newest(&self.index));
         let mut updated = self.index.update(key, change);
         updated.freed.retain(|(payload, held)| {
             let is_read = self.readers.may_want_stored(*payload, &held.place, clock.now());
@@ -326,8 +329,9 @@ impl State {
             }
             !is_read
         });
-        if updated.changed {
-            self.read_copies.forget_key(key);
+        if updated.changed && newest_before.is_some_and(|before| before != newest(&self.index)) {
+            let record = self.index.key(key).and_then(|state| state.records().last());
+            self.read_copies.note_record(key, record);
         }
         if updated.changed && !before.is_empty() {
             self.superseded.note(key, before, self.index.key(key));

@@ -23,6 +23,8 @@ pub enum FrameKind {
     Batch = u32::from_le_bytes(*b"BJnl"),
     /// A part of a manifest.
     Runs = u32::from_le_bytes(*b"BTre"),
+    /// The directory of a segment of read copies.
+    ReadCopies = u32::from_le_bytes(*b"BCpy"),
     /// Of format 1, as the next.
     RunPage = u32::from_le_bytes(*b"BRun"),
     Manifest = u32::from_le_bytes(*b"BMan"),

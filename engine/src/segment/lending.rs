@@ -20,6 +20,25 @@ impl Segments {
         Some(self.whole(index))
     }
 
+    /// The segments without data, in ascending order. An earlier loan may have left copies in them.
+    pub(crate) fn unused(&self) -> impl Iterator<Item = Extent> {
+        self.empty.union(&self.returned).map(|index| self.whole(*index))
+    }
+
+    /// Continues a loan from before the drive opened, if the segment at `start` is still unused.
+    pub(crate) fn lend_again(&mut self, start: BlockIndex) -> bool {
+        let index = self.segment_of(start).expect("it was taken from the table");
+        // A segment that was only partly written counts as returned to the file system.
+        let is_unused =
+            self.empty.remove(&index) || self.can_grow() && self.returned.remove(&index);
+        if is_unused {
+            assert_eq!(self.table[index].live_bytes, 0, "segment {index} is lent with live data");
+            self.emptied.remove(&index);
+            self.lent.insert(index);
+        }
+        is_unused
+    }
+
     pub(crate) fn is_lent(&self, at: BlockIndex) -> bool {
         self.segment_of(at).is_some_and(|index| self.lent.contains(&index))
     }

@@ -4,14 +4,17 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::read_copy::{ReadCopy, ReadCopyState};
-use basalt_engine::request::{DriveStatus, Reply, Request};
+use basalt_engine::drive::{Drive, FormatOptions};
+use basalt_engine::read_copy::{OfferReason, ReadCopy, ReadCopyState};
+use basalt_engine::request::{DriveStatus, Member, Reply, Request, SetMap};
 use basalt_engine::seam::Clock;
 use basalt_engine::sim::{Latency, Prng, SimDisk, SimRuntime, check_seeds, scaled};
-use basalt_engine::units::{BLOCK_BYTES, OperationId, PayloadId};
-use futures_util::future::join;
+use basalt_engine::units::{BLOCK_BYTES, BlockCount, DriveId, OperationId, PayloadId};
+use futures_util::future::{join, join_all};
 
-use crate::support::{SimDrive, audit, check_run, content, key, put_ok, stage_run, with_drive};
+use crate::support::{
+    SimDrive, audit, check_run, content, format, in_world, key, map, put_ok, stage_run, with_drive,
+};
 
 const COPY_BYTES: usize = 100_000;
 const SHARD_BLOCKS: u64 = 100;
@@ -32,8 +35,12 @@ async fn read(drive: &Rc<SimDrive>, id: u128) -> ReadCopyState {
 }
 
 async fn offer(drive: &Rc<SimDrive>, id: u128, copy: ReadCopy) {
-    let offer = Request::OfferReadCopy { key: key(&id.to_string()), copy, replaces: false };
-    let reply = drive.handle(offer).await;
+    offer_for(OfferReason::Wanted, drive, id, copy).await;
+}
+
+async fn offer_for(reason: OfferReason, drive: &Rc<SimDrive>, id: u128, copy: ReadCopy) {
+    let reply =
+        drive.handle(Request::OfferReadCopy { key: key(&id.to_string()), copy, reason }).await;
     assert!(matches!(reply, Reply::Done), "{reply:?}");
 }
 
@@ -77,10 +84,28 @@ async fn fill(drive: &Rc<SimDrive>) -> u128 {
     count
 }
 
+/// A drive of a set that is wide enough for read copies.
+fn disk_of(segments: u64) -> SimDisk {
+    let (journal, segment) = (BlockCount(256), BlockCount::covering(SEGMENT_BYTES));
+    let length = crate::support::JOURNAL_START + journal.0 + segments * segment.0;
+    let disk = SimDisk::new(3, BlockCount(length));
+    let drives = (1..=6).map(|drive| Member { drive: DriveId(drive), voting: true }).collect();
+    let format = FormatOptions {
+        map: SetMap { drives, ..map() },
+        journal_blocks: Some(journal),
+        segment_blocks: Some(segment),
+        ..format()
+    };
+    in_world(&disk, 1, |storage, runtime| async move {
+        Drive::format(&runtime, &storage, &format).await.expect("the disk is well");
+    });
+    disk
+}
+
 fn on_new_drive<T: 'static>(
     test: impl AsyncFnOnce(&Rc<SimDrive>, &SimRuntime, &SimDisk) -> T + 'static,
 ) -> T {
-    let disk = crate::many::disk();
+    let disk = disk_of(40);
     with_drive(
         &disk.clone(),
         UNLIMITED,
@@ -163,20 +188,112 @@ fn a_copy_that_arrives_corrupt_is_not_stored() {
 }
 
 #[test]
-fn idle_copies_give_their_segments_back_and_a_restart_forgets_all() {
-    let disk = crate::many::disk();
-    for hours in [0, 24] {
+fn copies_survive_a_restart_until_they_are_idle_and_give_their_segments_back() {
+    let disk = disk_of(40);
+    for (scans, hours) in [(&[0, 0, 30][..], 0), (&[30], 24), (&[0], 0)] {
+        let expected_bytes = if scans.len() == 3 { 2 * SEGMENT_BYTES } else { 0 };
         with_drive(&disk, UNLIMITED, move |drive, clock| async move {
-            for expected in [0, 0, 30] {
-                assert_eq!(scan(&drive, &clock, 0..30).await, expected);
+            for expected in scans {
+                assert_eq!(scan(&drive, &clock, 0..30).await, *expected);
             }
             clock.sleep(Duration::from_secs(hours * 3600 + 10)).await;
             drive.probe().await.expect("the disk is well");
             pause(&clock).await;
-            assert_eq!(drive.read_copy_bytes(), if hours == 0 { 2 * SEGMENT_BYTES } else { 0 });
+            assert_eq!(drive.read_copy_bytes(), expected_bytes);
         });
         audit(&disk);
     }
+}
+
+async fn offer_training_data(drive: &Rc<SimDrive>, ids: std::ops::Range<u128>) {
+    join_all(ids.map(|id| offer_for(OfferReason::Training, drive, id, copy_of(id)))).await;
+}
+
+async fn keep(drive: &Rc<SimDrive>, id: u128) -> ReadCopyState {
+    let request = Request::KeepReadCopy { key: key(&id.to_string()), payload: PayloadId(id) };
+    match drive.handle(request).await {
+        Reply::ReadCopy(state) => state,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn a_burst_of_training_data_is_stored_whole_and_found_again_on_any_storage() {
+    for (is_sparse, closes) in [(false, false), (false, true), (true, false), (true, true)] {
+        // The copies take more segments than opening searches at once.
+        let disk = disk_of(400);
+        if is_sparse {
+            disk.make_sparse();
+        }
+        with_drive(&disk, UNLIMITED, move |drive, clock| async move {
+            for first in (0..1500).step_by(50) {
+                offer_training_data(&drive, first..first + 50).await;
+            }
+            pause(&clock).await;
+            match closes {
+                true => drive.close().await.expect("the disk is well"),
+                false => clock.sleep(Duration::from_secs(2)).await,
+            }
+        });
+        with_drive(&disk, UNLIMITED, |drive, clock| async move {
+            for _ in 0..3 {
+                drive.probe().await.expect("the disk is well");
+                clock.sleep(Duration::from_secs(20 * 3600)).await;
+            }
+            assert_eq!(scan(&drive, &clock, 0..1500).await, 1500);
+        });
+        audit(&disk);
+    }
+}
+
+#[test]
+fn training_data_stays_unread_for_as_long_as_it_is_kept_daily() {
+    on_new_drive(async |drive, clock, _| {
+        assert_eq!(keep(drive, 1).await, ReadCopyState::Wanted);
+        offer_training_data(drive, 1..2).await;
+        let pass_days = async |days: u64| {
+            clock.sleep(Duration::from_secs(days * 24 * 3600 + 10)).await;
+            drive.probe().await.expect("the disk is well");
+            pause(clock).await;
+        };
+        for _ in 0..5 {
+            pass_days(1).await;
+            assert_eq!(keep(drive, 1).await, ReadCopyState::Present);
+        }
+        pass_days(3).await;
+        assert_eq!((keep(drive, 1).await, drive.read_copy_bytes()), (ReadCopyState::Wanted, 0));
+    });
+}
+
+#[test]
+fn training_data_keeps_within_the_limit_and_gives_way_to_data() {
+    let without = on_new_drive(async |drive, _, _| fill(drive).await);
+    on_new_drive(async move |drive, clock, _| {
+        offer_training_data(drive, 0..400).await;
+        pause(clock).await;
+        assert_eq!(drive.read_copy_bytes(), 10 * SEGMENT_BYTES);
+        assert_eq!(keep(drive, 400).await, ReadCopyState::Absent);
+        assert_eq!(fill(drive).await, without);
+    });
+}
+
+#[test]
+fn a_copy_that_a_power_cut_tore_is_not_returned() {
+    check_seeds("a_copy_that_a_power_cut_tore_is_not_returned", scaled(20), |seed| {
+        let disk = disk_of(40);
+        with_drive(&disk, 3 * seed + UNLIMITED, move |drive, clock| async move {
+            offer_training_data(&drive, 0..60).await;
+            clock.sleep(Duration::from_millis(100 * (seed % 20))).await;
+        });
+        disk.power_cut();
+        with_drive(&disk, 3 * seed + UNLIMITED, |drive, clock| async move {
+            for _ in 0..2 {
+                scan(&drive, &clock, 0..60).await;
+            }
+            assert_eq!(scan(&drive, &clock, 0..60).await, 60);
+        });
+        audit(&disk);
+    });
 }
 
 #[test]
@@ -215,7 +332,7 @@ fn a_drive_with_copies_takes_as_much_data_as_one_without() {
 #[test]
 fn data_takes_the_space_of_copies_under_load() {
     check_seeds("data_takes_the_space_of_copies_under_load", scaled(20), |seed| {
-        let disk = crate::many::disk();
+        let disk = disk_of(40);
         disk.set_latency(Latency { slow_ppm: 50_000, ..Latency::default() });
         match seed % 3 {
             0 => disk.make_sparse(),
@@ -249,7 +366,8 @@ fn data_takes_the_space_of_copies_under_load() {
             count
         });
         disk.power_cut();
-        with_drive(&disk, seed, move |drive, _| async move {
+        with_drive(&disk, seed, move |drive, clock| async move {
+            scan(&drive, &clock, 0..200).await;
             for id in 0..count {
                 check_run(&drive, PayloadId(id), SHARD_BLOCKS).await;
             }

@@ -42,8 +42,8 @@ use basalt_engine::request::{Digest, ListEntry, Reply, Request};
 /// request, attach small shards to digests and keep read copies. Since 12, payloads may be
 /// compressed. Since 13, drives queue the writers of contended keys. Since 14, nodes move objects to
 /// another pool for each other. Since 15, beacons carry the sender's system time, and drive reports
-/// say whether an added set is confirmed. Since 16, request batches share frames, and the writers of
-/// a contended key share commits.
+/// say whether an added set is confirmed. Since 16, request batches share frames, the writers of
+/// a contended key share commits, and buckets may be marked as training data.
 pub const VERSION: u8 = 16;
 /// The oldest version that a deployment accepts once it has declared an erasure set lost.
 pub const VERSION_LOST_SETS: u8 = 11;
@@ -83,6 +83,8 @@ pub const VERSION_PROBES: u8 = 15;
 pub const VERSION_SHARED_FRAMES: u8 = 16;
 /// From this version on, the writers in a key's queue may share a commit.
 pub const VERSION_SHARED_COMMITS: u8 = 16;
+/// From this version on, drives keep the read copies of training data, and nodes keep that mark of a bucket.
+pub const VERSION_TRAINING_DATA: u8 = 16;
 pub const VERSION_OLDEST: u8 = FeatureLevel::Initial.message_version();
 const _: () = assert!(FeatureLevel::NEWEST.message_version() <= VERSION);
 
@@ -150,6 +152,7 @@ pub fn may_share_frame(version: u8, requests: &[(DriveIndex, Request)]) -> bool 
                 | Request::ReadRun { .. }
                 | Request::ReadSmall { .. }
                 | Request::ReadCopy { .. }
+                | Request::KeepReadCopy { .. }
         )
     };
     version >= VERSION_SHARED_FRAMES && requests.iter().all(is_small)

@@ -8,7 +8,7 @@ use clap::Command;
 const GROUPS: [(&str, &str); 5] = [
     ("Run a server", "server doctor ready bench"),
     ("Work with data", "alias mb rb ls find stat du cat pipe cp mv mirror diff rm tag share"),
-    ("Configure buckets", "anonymous version quota ilm event"),
+    ("Configure buckets", "anonymous version quota training ilm event"),
     ("Administer a deployment", "admin minio check-defaults"),
     ("Back up and recover", "backup restore replace inspect export give-up-set"),
 ];

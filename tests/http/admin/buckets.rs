@@ -72,6 +72,27 @@ fn bucket_metadata_is_exported_and_imported_on_another_server() {
     assert_eq!(absent.status, 404);
 }
 
+#[test]
+fn the_training_mark_is_kept_beside_other_settings_and_exported() {
+    let (from, to) = (world(), world());
+    let mark =
+        |world: &World| ask(world, ROOT, "GET", "get-bucket-training?bucket=bucket").document;
+    let set = |user, bucket: &str, document: &Value| {
+        let call = format!("set-bucket-training?bucket={bucket}");
+        answer(&from, user, ("PUT", &call), document.to_string().as_bytes()).status
+    };
+    let (off, on) = (json!({"enabled": false}), json!({"enabled": true, "dataShards": 4}));
+    let too_few = json!({"enabled": true, "dataShards": 3});
+    let refused =
+        [set(ALICE, "bucket", &on), set(ROOT, "absent", &on), set(ROOT, "bucket", &too_few)];
+    assert_eq!((refused, mark(&from)), ([403, 404, 400], off.clone()));
+    assert_eq!(set(ROOT, "bucket", &on), 200);
+    assert_eq!(from.ask("PUT", "/bucket?versioning", &[], VERSIONING).status, 200);
+    import(&to, "", &archive::write(export(&from, "")));
+    assert_eq!([mark(&from), mark(&to)], [on.clone(), on]);
+    assert_eq!((set(ROOT, "bucket", &off), mark(&from)), (200, off));
+}
+
 /// As MinIO writes them, with what is not here, and what nobody would write.
 #[test]
 fn import_reports_on_each_document() {

@@ -51,6 +51,8 @@ pub struct Workload {
     /// Whether most bodies have the size of ML training samples and each GET is repeated, so that
     /// drives make read copies.
     pub rereads_samples: bool,
+    /// The mark of the permanent buckets.
+    pub training: Option<basalt_store::Training>,
     /// Whether most bodies are large and each GET is one of several at once, so that they share reads.
     pub reads_in_groups: bool,
     /// Whether most bodies are compressible. Some remain too large for one window (the buffer that
@@ -77,6 +79,7 @@ impl Workload {
             bytes_max: 0,
             rest_max: Duration::ZERO,
             rereads_samples: false,
+            training: None,
             reads_in_groups: false,
             is_compressible: false,
             reduced_redundancy: false,

@@ -86,6 +86,7 @@ impl Frames {
         match frame.kind {
             FrameKind::Batch if ANY_JOURNAL.contains(frame.at) => self.batches.push(frame),
             FrameKind::Runs | FrameKind::Manifest => self.manifests.push(frame),
+            FrameKind::ReadCopies => {}
             FrameKind::Batch | FrameKind::RunPage => {}
         }
         if self.manifests.len() == 2 * MANIFESTS_MAX {

@@ -2,6 +2,7 @@
 
 use basalt_engine::buffer::{Buffer, SharedBuffer};
 use basalt_engine::changes::ChangeCursor;
+use basalt_engine::read_copy::OfferReason;
 use basalt_engine::removed_pools::RemovedPools;
 use basalt_engine::request as engine;
 use basalt_engine::units::{Epoch, Incarnation, OperationId, PayloadId};
@@ -16,7 +17,7 @@ use super::parts::{
 use super::{
     VERSION_ANY_BUCKET, VERSION_CHANGES, VERSION_COPY_RUN, VERSION_DIGEST_WITH_SHARD,
     VERSION_READ_COPIES, VERSION_SHARED_COMMITS, VERSION_STAGE_LAST, VERSION_STAGE_WHOLE,
-    VERSION_TURNS,
+    VERSION_TRAINING_DATA, VERSION_TURNS,
 };
 use crate::wire::Malformed;
 
@@ -242,6 +243,14 @@ pub(super) enum Request {
         ticket: u64,
         committed: Grant,
     },
+    OfferTrainingCopy {
+        key: Bytes,
+        copy: ReadCopy,
+    },
+    KeepReadCopy {
+        key: Bytes,
+        payload: u128,
+    },
 }
 
 #[derive(Archive, Serialize)]
@@ -320,8 +329,21 @@ impl Request {
                 Self::Changes { since: since.map(|cursor| (cursor.log, cursor.position)), limit }
             }
             From::ReadCopy { key, bytes_max } => Self::ReadCopy { key: pack_key(&key), bytes_max },
-            From::OfferReadCopy { key, copy, replaces } => {
+            From::OfferReadCopy { key, copy, reason: OfferReason::Training }
+                if version >= VERSION_TRAINING_DATA =>
+            {
+                Self::OfferTrainingCopy { key: pack_key(&key), copy: copy.into() }
+            }
+            From::OfferReadCopy { key, copy, reason } => {
+                let replaces = reason != OfferReason::Wanted;
                 Self::OfferReadCopy { key: pack_key(&key), copy: copy.into(), replaces }
+            }
+            // The sender interprets the reply as a lack of room.
+            From::KeepReadCopy { .. } if version < VERSION_TRAINING_DATA => {
+                Self::pack(version, From::Holds { payloads: Vec::new() }, payload)
+            }
+            From::KeepReadCopy { key, payload } => {
+                Self::KeepReadCopy { key: pack_key(&key), payload: payload.0 }
             }
             From::Prepare { epoch, key, slot, ballot, base } => Self::Prepare {
                 epoch: epoch.0,
@@ -498,7 +520,15 @@ impl ArchivedRequest {
                 To::ReadCopy { key: key(of)?, bytes_max: bytes_max.to_native() }
             }
             Self::OfferReadCopy { key: of, copy, replaces } => {
-                To::OfferReadCopy { key: key(of)?, copy: copy.open(body)?, replaces: *replaces }
+                let reason = if *replaces { OfferReason::Replacement } else { OfferReason::Wanted };
+                To::OfferReadCopy { key: key(of)?, copy: copy.open(body)?, reason }
+            }
+            Self::OfferTrainingCopy { key: of, copy } => {
+                let reason = OfferReason::Training;
+                To::OfferReadCopy { key: key(of)?, copy: copy.open(body)?, reason }
+            }
+            Self::KeepReadCopy { key: of, payload } => {
+                To::KeepReadCopy { key: key(of)?, payload: PayloadId(payload.to_native()) }
             }
             Self::Prepare { epoch, key: of, slot, ballot, base } => To::Prepare {
                 epoch: Epoch(epoch.to_native()),

@@ -3,7 +3,7 @@ use std::time::Duration;
 use basalt_engine::Error;
 use basalt_engine::buffer::SharedBuffer;
 use basalt_engine::changes::{ChangeCursor, Changes};
-use basalt_engine::read_copy::{ReadCopy, ReadCopyState};
+use basalt_engine::read_copy::{OfferReason, ReadCopy, ReadCopyState};
 use basalt_engine::record::{Etag, Fields, Kind, PayloadForm, Record};
 use basalt_engine::removed_pools::RemovedPools;
 use basalt_engine::request::{
@@ -129,7 +129,11 @@ pub(in crate::wire) fn requests() -> Vec<Request> {
         Request::StageWhole { payload, key: key("a"), operation, buffer: buffer(4, 3).into() },
         digest_with_shard(),
         Request::ReadCopy { key: key("a"), bytes_max: 9000 },
-        Request::OfferReadCopy { key: key("a"), copy: read_copy(), replaces: true },
+        Request::OfferReadCopy {
+            key: key("a"),
+            copy: read_copy(),
+            reason: OfferReason::Replacement,
+        },
         Request::Changes { since: Some(CURSOR), limit: 12 },
         Request::RecordSetCount { formed: 3, last_pool: 0 },
         Request::TakeTurn { key: key("a"), ticket: 13, may_share: false },
@@ -137,6 +141,8 @@ pub(in crate::wire) fn requests() -> Vec<Request> {
         Request::ReadRun { payload, first_block: 256, blocks: 17, keeps: false },
         Request::TakeTurn { key: key("a"), ticket: 13, may_share: true },
         Request::EndTurn { key: key("a"), ticket: 13, committed: Some(GRANT) },
+        Request::OfferReadCopy { key: key("a"), copy: read_copy(), reason: OfferReason::Training },
+        Request::KeepReadCopy { key: key("a"), payload },
     ]
 }
 
@@ -285,6 +291,44 @@ fn every_request_arrives_as_it_was_sent() {
         let (drive, request) = &asked.requests[0];
         assert_eq!((format!("{request:?}"), *drive), (sent, DriveIndex(5)));
     }
+}
+
+#[test]
+fn equal_requests_of_a_batch_are_sent_once_unless_the_peer_is_older() {
+    for request in requests() {
+        let batch = || Vec::from_iter((0..4).map(|drive| (DriveIndex(drive), request.clone())));
+        let arrived = through_ask(batch()).expect("sound").requests;
+        assert_eq!(format!("{arrived:?}"), format!("{:?}", batch()));
+        let bytes = |version| pack_requests(version, 1, SetIndex(0), batch()).body.len();
+        if matches!(request, Request::Accept { .. } | Request::Digest { .. }) {
+            assert!(bytes(VERSION) < bytes(VERSION_SHARED_FRAMES - 1), "{request:?}");
+        }
+    }
+}
+
+#[test]
+fn batches_that_share_a_frame_arrive_as_they_were_sent() {
+    let batches = || {
+        let batches = requests().into_iter().map(|request| vec![(DriveIndex(2), request)]);
+        let shared = batches.filter(|requests| may_share_frame(VERSION, requests)).zip(0..);
+        Vec::from_iter(shared.map(|(requests, ticket)| RequestBatch {
+            ticket,
+            set: SetIndex(3),
+            requests,
+            may_wait: ticket % 2 == 0,
+        }))
+    };
+    let texts = |batches: Vec<RequestBatch>| {
+        Vec::from_iter(
+            batches
+                .iter()
+                .map(|it| format!("{:?}", (it.ticket, it.set, &it.requests, it.may_wait))),
+        )
+    };
+    let arrived = open_batches(pack_batches(VERSION, batches()).body).expect("sound");
+    assert!(arrived.len() >= 9);
+    assert!(arrived.iter().all(|it| !may_share_frame(VERSION_SHARED_FRAMES - 1, &it.requests)));
+    assert_eq!(texts(arrived), texts(batches()));
 }
 
 #[test]
@@ -563,11 +607,31 @@ fn requests_are_translated_for_earlier_releases() {
     assert!(matches!(heard(4, usage.clone()), Request::Status));
     assert!(matches!(heard(5, usage), Request::Usage { after: None, limit: 1 }));
     assert!(matches!(heard(10, digest_with_shard()), Request::Digest { payload: true, .. }));
-    let offer = Request::OfferReadCopy { key: key("a"), copy: read_copy(), replaces: true };
+    let offer = Request::OfferReadCopy {
+        key: key("a"),
+        copy: read_copy(),
+        reason: OfferReason::Replacement,
+    };
     let changes = Request::Changes { since: None, limit: 1 };
     for request in [Request::ReadCopy { key: key("a"), bytes_max: 0 }, offer, changes] {
         assert!(matches!(heard(10, request), Request::Holds { payloads } if payloads.is_empty()));
     }
+    let (key, ticket) = (key("a"), 1);
+    let offer = Request::OfferReadCopy {
+        key: key.clone(),
+        copy: read_copy(),
+        reason: OfferReason::Training,
+    };
+    assert!(matches!(
+        heard(15, offer),
+        Request::OfferReadCopy { reason: OfferReason::Replacement, .. }
+    ));
+    let keep = Request::KeepReadCopy { key: key.clone(), payload: PayloadId(1) };
+    assert!(matches!(heard(15, keep), Request::Holds { payloads } if payloads.is_empty()));
+    let take = Request::TakeTurn { key: key.clone(), ticket, may_share: true };
+    assert!(matches!(heard(15, take), Request::TakeTurn { may_share: false, .. }));
+    let end = Request::EndTurn { key, ticket, committed: Some(GRANT) };
+    assert!(matches!(heard(15, end), Request::EndTurn { committed: None, .. }));
     let list = Request::List(ListRequest {
         prefix: Key::new(Keyspace::System, Incarnation::ANY, b"policy"),
         after: None,

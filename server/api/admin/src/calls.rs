@@ -11,4 +11,5 @@ pub mod settings;
 pub(crate) mod streams;
 pub mod targets;
 pub(crate) mod tiers;
+pub(crate) mod training;
 pub(crate) mod unsupported;

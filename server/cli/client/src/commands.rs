@@ -18,6 +18,7 @@ mod rm;
 mod share;
 mod stat;
 mod tag;
+mod training;
 mod versioning;
 
 use clap::Subcommand;
@@ -74,6 +75,9 @@ pub enum Command {
     /// Limit the size of a bucket
     #[command(subcommand)]
     Quota(quota::Command),
+    /// Mark a bucket as training data, so that small objects take one drive read
+    #[command(subcommand)]
+    Training(training::Command),
     /// Manage the lifecycle rules of a bucket
     #[command(subcommand)]
     Ilm(ilm::Command),
@@ -109,6 +113,7 @@ impl Command {
             Self::Anonymous(command) => command.run(session),
             Self::Version(command) => command.run(session),
             Self::Quota(command) => command.run(session),
+            Self::Training(command) => command.run(session),
             Self::Ilm(command) => command.run(session),
             Self::Event(command) => command.run(session),
             Self::Admin(command) => command.run(session),

@@ -12,6 +12,7 @@ pub mod rebalance;
 pub mod record_sync;
 mod relocation;
 pub mod revocations;
+mod training;
 pub mod upgrade;
 mod uploads;
 pub mod widening;
@@ -107,6 +108,7 @@ impl SetWorkers {
             (RelocationSweep::NAME, self.relocation_sweep()),
             (Comparison::NAME, self.comparison(timers.comparison_interval)),
             (widening::Widening::NAME, self.widening(timers.widening_interval)),
+            (training::TrainingCopies::NAME, self.training()),
             (rebalance::SetRebalancer::NAME, self.rebalance()),
             (UploadSweep::NAME, self.upload_sweep(timers.upload_expiry)),
         ];
@@ -161,6 +163,12 @@ impl SetWorkers {
     pub fn widening(&self, period: Duration) -> WorkerTask {
         self.task(self.one_node(Need::AllDrives), move |store, set, _| {
             widening::Widening::new(store, set, period)
+        })
+    }
+
+    fn training(&self) -> WorkerTask {
+        self.task(self.one_node(Need::Quorums), |store, set, _| {
+            training::TrainingCopies::new(store, set)
         })
     }
 

@@ -13,6 +13,7 @@ mod purge;
 mod rebalance;
 mod replication;
 mod tiering;
+mod training;
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Weak;
@@ -54,6 +55,7 @@ pub use tiering::restore::worker::Restorer;
 pub use tiering::share::SweepShare;
 pub use tiering::sweep::Sweep as TierSweep;
 pub use tiering::usage::TierUsage;
+pub use training::{TrainingCounts, TrainingPass};
 
 /// Returns the jobs of a store, with the store's request context. No call allocates.
 pub trait Jobs {

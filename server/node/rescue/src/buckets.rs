@@ -65,6 +65,7 @@ impl Buckets {
             rules: None,
             replication: None,
             encryption: None,
+            training: None,
         };
         let id = u128::from(incarnation.0);
         let record = Record::encode(&Fields {

@@ -250,6 +250,7 @@ pub struct Bucket {
     /// Of its replication rules.
     pub replication: Option<RulesRevision>,
     pub encryption: Option<DefaultEncryption>,
+    pub training: Option<bucket_config::Training>,
 }
 
 impl Bucket {

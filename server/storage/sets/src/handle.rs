@@ -5,7 +5,7 @@ use std::rc::Rc;
 use basalt_engine::units::SetIndex;
 
 use crate::encryption::RequestedEncryption;
-use crate::placement::Partition;
+use crate::placement::{KeyLocation, Partition};
 use crate::preview::Preview;
 
 /// The keys on which a handle may run protocol steps.
@@ -42,6 +42,7 @@ pub struct Handle<S> {
     is_verifying: bool,
     read_mode: ReadMode,
     preview: Option<Rc<Preview>>,
+    read_copy_place: Option<KeyLocation>,
 }
 
 impl<S> Clone for Handle<S> {
@@ -65,6 +66,7 @@ impl<S> Handle<S> {
             is_verifying: false,
             read_mode: ReadMode::Decided,
             preview: None,
+            read_copy_place: None,
         }
     }
 
@@ -78,6 +80,7 @@ impl<S> Handle<S> {
             is_verifying: self.is_verifying,
             read_mode: self.read_mode,
             preview: self.preview.clone(),
+            read_copy_place: self.read_copy_place,
         }
     }
 
@@ -120,6 +123,16 @@ impl<S> Handle<S> {
     #[must_use]
     pub fn with_preview(&self, preview: &Rc<Preview>) -> Self {
         Self { preview: Some(Rc::clone(preview)), ..self.clone() }
+    }
+
+    /// A handle that sends a read copy of each small payload that it stages to the first drive of `place`.
+    #[must_use]
+    pub fn with_read_copies_at(self, place: Option<KeyLocation>) -> Self {
+        Self { read_copy_place: place, ..self }
+    }
+
+    pub(crate) fn read_copy_place(&self) -> Option<KeyLocation> {
+        self.read_copy_place
     }
 
     #[must_use]

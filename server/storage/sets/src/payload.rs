@@ -43,6 +43,7 @@ pub mod read;
 pub(crate) mod rebuild;
 pub mod sharing;
 pub mod tier;
+pub mod training;
 pub mod window;
 
 /// Healing gets this many buffers for a set even if the shared memory is full. Queues of offline webhooks can fill it

@@ -215,10 +215,23 @@ impl Stager {
         content: Content,
         seen: &KeyRead,
     ) -> Result<Option<Layout>> {
+        self.layout_within(operation, place, class, (content, u8::MAX), seen)
+    }
+
+    /// As [`Self::layout`], with at most `data_shards_max` data shards.
+    pub fn layout_within(
+        &self,
+        operation: OperationId,
+        place: KeyLocation,
+        class: StorageClass,
+        (content, data_shards_max): (Content, u8),
+        seen: &KeyRead,
+    ) -> Result<Option<Layout>> {
         if content.bytes == 0 {
             return Ok(None);
         }
-        let spread = self.layout_params(place, class, seen.answered)?;
+        let mut spread = self.layout_params(place, class, seen.answered)?;
+        spread.width.data = spread.width.data.min(data_shards_max);
         Ok(Some(layout::choose(layout::payload_of(operation), content, spread)))
     }
 }

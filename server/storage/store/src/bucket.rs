@@ -28,6 +28,8 @@ use basalt_engine::request::Request;
 use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::{Incarnation, OperationId, SetIndex};
 use basalt_net::effect::{Effect, Intent};
+use basalt_net::wire::message::VERSION_TRAINING_DATA;
+use basalt_sets::api::bucket_config::Training;
 use basalt_sets::api::bucket_config::{Lock, RulesRevision};
 use basalt_sets::api::versioning_exclusions::VersioningExclusions;
 use basalt_sets::api::{Bucket, Versioning};
@@ -176,6 +178,21 @@ impl Buckets {
         })
     }
 
+    /// Marks the bucket as training data for the writes that start after this returns, or removes the mark.
+    pub fn set_training<'a>(
+        &'a self,
+        name: &'a str,
+        training: Option<Training>,
+    ) -> LocalBoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            // An older node would drop the mark with its next change of the bucket.
+            if training.is_some() && !self.sets().connected_peers_support(VERSION_TRAINING_DATA) {
+                return Err(Error::NotUpgraded { what: "marking a bucket as training data" });
+            }
+            self.change_bucket(name, &|value| Value { training, ..value }).await.map(drop)
+        })
+    }
+
     /// Makes this revision of the replication rules current. Returns the bucket as it was before.
     pub(crate) async fn name_replication(
         &self,
@@ -303,6 +320,7 @@ impl Buckets {
                 rules,
                 replication: None,
                 encryption: None,
+                training: None,
             };
             if let Some(policy) = &policy {
                 self.write_first_policy(incarnation, policy.clone()).await?;

@@ -41,6 +41,7 @@ mod tests;
 pub mod upload;
 mod value;
 
+pub use basalt_sets::api::bucket_config::Training;
 pub use basalt_sets::{
     Algorithm, Body, BodyDigests, Bucket, BytesSource, ChangeFeed, ChangeFeeds, Changed, Checksum,
     ClassParity, CompletionClaims, Condition, Content, CustomerKey, DAY_MS, DefaultEncryption,

@@ -20,7 +20,7 @@ use http::HeaderMap;
 use super::AdminApi;
 use crate::calls::buckets::{BucketImportReport, Call, Document};
 use crate::calls::listing::ListingMemory;
-use crate::calls::{archive, quota};
+use crate::calls::{archive, quota, training};
 
 /// The limit on the unpacked size of all documents together.
 const BYTES_MAX: u64 = 64 << 20;
@@ -45,6 +45,14 @@ impl AdminApi {
             Call::Quota => {
                 let bucket = self.store.buckets().get(&named.unwrap_or_default()).await?;
                 quota::document(bucket.quota_bytes)
+            }
+            Call::Training => training::document(
+                self.store.buckets().get(&named.unwrap_or_default()).await?.training,
+            ),
+            Call::SetTraining => {
+                let training = training::parse(body)?;
+                self.store.buckets().set_training(&named.unwrap_or_default(), training).await?;
+                Vec::new()
             }
             Call::Parts => {
                 let bucket = self.store.buckets().get(&named.unwrap_or_default()).await?;
@@ -103,6 +111,9 @@ impl AdminApi {
         }
         if bucket.quota_bytes.is_some() {
             documents.push((path(Document::Quota), quota::document(bucket.quota_bytes)));
+        }
+        if bucket.training.is_some() {
+            documents.push((path(Document::Training), training::document(bucket.training)));
         }
         // As in MinIO, every bucket has this document, so no archive is empty.
         let notification = self.events.notification(&bucket.name).await?;
@@ -208,6 +219,9 @@ impl AdminApi {
             Document::Encryption => self.buckets.set_encryption(bucket, &text).await,
             Document::Quota => {
                 Ok(self.store.buckets().set_quota(bucket, quota::parse(&text)?).await?)
+            }
+            Document::Training => {
+                Ok(self.store.buckets().set_training(bucket, training::parse(&text)?).await?)
             }
             Document::ObjectLock => self.buckets.import_lock(bucket, &text).await,
             // MinIO exports this file for every bucket, and as XML despite its name.

@@ -1,4 +1,4 @@
-//! Defines the admin calls for bucket quotas and bucket metadata archives, the documents in an
+//! Defines the admin calls for bucket quotas, training data and bucket metadata archives, the documents in an
 //! archive, and the import report. `mc admin cluster bucket export` and `import` move these
 //! archives between servers, including to and from MinIO.
 
@@ -15,6 +15,8 @@ pub enum Call {
     Import,
     Quota,
     SetQuota,
+    Training,
+    SetTraining,
     /// The parts of unfinished uploads.
     Parts,
 }
@@ -27,6 +29,8 @@ impl Call {
             ("GET", "get-bucket-quota") => Some(Self::Quota),
             ("GET", "unfinished-parts") => Some(Self::Parts),
             ("PUT", "set-bucket-quota") => Some(Self::SetQuota),
+            ("GET", "get-bucket-training") => Some(Self::Training),
+            ("PUT", "set-bucket-training") => Some(Self::SetTraining),
             _ => None,
         }
     }
@@ -35,24 +39,24 @@ impl Call {
         match self {
             Self::Export => Action::ExportBucketMetadata,
             Self::Import => Action::ImportBucketMetadata,
-            Self::Quota | Self::Parts => Action::GetBucketQuota,
-            Self::SetQuota => Action::SetBucketQuota,
+            Self::Quota | Self::Parts | Self::Training => Action::GetBucketQuota,
+            Self::SetQuota | Self::SetTraining => Action::SetBucketQuota,
         }
     }
 
     pub fn carries(self) -> BodyFormat {
         match self {
-            Self::Export | Self::Quota | Self::Parts => BodyFormat::Nothing,
+            Self::Export | Self::Quota | Self::Parts | Self::Training => BodyFormat::Nothing,
             Self::Import => BodyFormat::Archive,
-            Self::SetQuota => BodyFormat::Plain,
+            Self::SetQuota | Self::SetTraining => BodyFormat::Plain,
         }
     }
 
     pub fn answers(self) -> BodyFormat {
         match self {
             Self::Export => BodyFormat::Archive,
-            Self::Import | Self::Quota | Self::Parts => BodyFormat::Plain,
-            Self::SetQuota => BodyFormat::Nothing,
+            Self::Import | Self::Quota | Self::Parts | Self::Training => BodyFormat::Plain,
+            Self::SetQuota | Self::SetTraining => BodyFormat::Nothing,
         }
     }
 }
@@ -69,17 +73,19 @@ pub(crate) enum Document {
     Lifecycle,
     Encryption,
     Quota,
+    Training,
     Replication,
     Targets,
 }
 
 /// The other documents, by the names of their files. MinIO ignores files that it does not know.
-const FILES: [(&str, Document); 8] = [
+const FILES: [(&str, Document); 9] = [
     ("versioning.xml", Document::Versioning),
     ("notification.xml", Document::Notification),
     ("lifecycle.xml", Document::Lifecycle),
     ("bucket-encryption.xml", Document::Encryption),
     ("quota.json", Document::Quota),
+    ("training.json", Document::Training),
     ("object-lock.xml", Document::ObjectLock),
     ("replication.xml", Document::Replication),
     ("bucket-targets.json", Document::Targets),
@@ -155,7 +161,10 @@ impl BucketImportReport {
             Document::Notification => &mut report.notification,
             Document::Quota => &mut report.quota,
             Document::Stored(BucketSetting::Cors) => &mut report.cors,
-            Document::Stored(_) | Document::Replication | Document::Targets => {
+            Document::Stored(_)
+            | Document::Training
+            | Document::Replication
+            | Document::Targets => {
                 if let Some(why) = why {
                     self.fails(bucket, &format!("{}: {why}", document.file()));
                 }

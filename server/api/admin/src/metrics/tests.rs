@@ -196,6 +196,7 @@ fn bucket_metrics_follow_what_each_bucket_has() {
         rules: None,
         replication: None,
         encryption: None,
+        training: None,
     };
     let used = [(bucket, Usage { objects: 3, versions: 5, markers: 2, bytes: 7 })];
     let mut text = Text::default();

@@ -79,6 +79,7 @@ fn used() -> Vec<(Bucket, Usage)> {
         rules: None,
         replication: None,
         encryption: None,
+        training: None,
     };
     vec![
         (bucket("full", None), Usage { objects: 3, versions: 5, markers: 2, bytes: 700 }),

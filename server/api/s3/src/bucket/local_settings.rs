@@ -17,6 +17,7 @@ impl BucketApi {
         Box::pin(async move {
             let buckets = self.store.buckets();
             buckets.set_rules(name, None).await?;
+            buckets.set_training(name, None).await?;
             buckets
                 .set_versioning(name, Versioning::Enabled, VersioningExclusions::default())
                 .await?;

@@ -10,10 +10,11 @@ use basalt_engine::record::{COPY_BYTES_MAX, Kind, Layout, PayloadForm, Record};
 use basalt_engine::request::ListAfter;
 use basalt_engine::seam::Clock;
 use basalt_engine::units::{Incarnation, Key, Keyspace, SetIndex};
-use basalt_sets::api::StorageClass;
+use basalt_sets::api::{Bucket, StorageClass};
 use basalt_sets::error::{Error, Result};
 use basalt_sets::format::upload::names_in;
 use basalt_sets::handle::KeyScope;
+use basalt_sets::register::cluster::Consistency;
 use basalt_sets::register::range::Range;
 use basalt_sets::register::skipped::SkippedItems;
 use basalt_sets::version::{archives_of, may_have_archives};
@@ -157,11 +158,12 @@ impl Rebalancer {
     ) -> LocalBoxFuture<'_, Result<WideningStep>> {
         Box::pin(async move {
             let (registers, skipped) = (self.store.registers(), SkippedItems::new(JOB));
+            let mut buckets = None;
             let (mut step, mut keys, mut done) = (WideningStep::default(), 0, after.clone());
             for mut range in self.ranges_after(set, after).await? {
                 range = range.skipping_failures(Some(&skipped));
                 while let Some((key, record)) = range.next(&registers).await? {
-                    match self.widen(set, &key, &record).await {
+                    match self.widen(set, &key, &record, &mut buckets).await {
                         Ok(is_widened) => step.versions += u64::from(is_widened),
                         // A failed drive is no reason to wait, because a damaged key can cause that.
                         Err(error) if error.is_slow_or_full() => {
@@ -206,9 +208,32 @@ impl Rebalancer {
         Ok(ranges)
     }
 
-    async fn widen(&self, set: SetIndex, key: &Key, record: &Record) -> Result<bool> {
+    /// Whether the version has the fewer data shards that its bucket has chosen. `buckets` are read once.
+    async fn has_chosen_width(
+        &self,
+        key: &Key,
+        record: &Record,
+        buckets: &mut Option<Vec<Bucket>>,
+    ) -> Result<bool> {
+        let Some(layout) = record.small_shard_layout() else { return Ok(false) };
+        if buckets.is_none() {
+            *buckets = Some(self.store.registers().read_buckets(Consistency::Acknowledged).await?);
+        }
+        let bucket = buckets.iter().flatten().find(|bucket| bucket.incarnation == key.bucket());
+        let training = bucket.and_then(|bucket| bucket.training);
+        Ok(training.is_some_and(|it| layout.data_shards >= it.data_shards_max(layout.bytes)))
+    }
+
+    async fn widen(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        record: &Record,
+        buckets: &mut Option<Vec<Bucket>>,
+    ) -> Result<bool> {
         if key.space() != Keyspace::Uploads {
-            let is_due = self.is_due(set, key, record, Recode::Widen).await?;
+            let is_due = self.is_due(set, key, record, Recode::Widen).await?
+                && !self.has_chosen_width(key, record, buckets).await?;
             return Ok(is_due && self.recode(key, Recode::Widen).await?);
         }
         let id = names_in(key.name()).map(|(_, id)| id).filter(|id| begun_ms(*id) == RECODING_MS);

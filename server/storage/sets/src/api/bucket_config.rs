@@ -1,11 +1,30 @@
 //! The parts of a bucket's configuration that are stored in its record.
 
-use basalt_engine::record::{ObjectLockState, Retention, RetentionMode};
+use basalt_engine::read_copy::READ_COPY_DATA_SHARDS_MIN;
+use basalt_engine::record::{ObjectLockState, Retention, RetentionMode, SMALL_SHARD_BYTES_MAX};
 use basalt_engine::units::Incarnation;
 use bytes::{Buf, BufMut, BytesMut};
 
 use super::DAY_MS;
 use crate::encryption::{RequestedEncryption, key_name_in};
+
+/// The mark of a bucket with training data, whose small objects have read copies from their PUT on.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Training {
+    /// The data shards of small objects, within [`Self::DATA_SHARDS`]. `None` for as many as usual.
+    pub data_shards: Option<u8>,
+}
+
+impl Training {
+    pub const DATA_SHARDS: std::ops::RangeInclusive<u8> = READ_COPY_DATA_SHARDS_MIN..=15;
+
+    /// The most data shards for a payload of `bytes`. It gets more than were chosen if its shards would
+    /// otherwise be too long to be read in one round trip.
+    pub fn data_shards_max(self, bytes: u64) -> u8 {
+        let needed = u8::try_from(bytes.div_ceil(SMALL_SHARD_BYTES_MAX)).unwrap_or(u8::MAX);
+        self.data_shards.map_or(u8::MAX, |chosen| chosen.max(needed))
+    }
+}
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DefaultEncryption {

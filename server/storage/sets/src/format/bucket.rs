@@ -6,7 +6,7 @@ use basalt_engine::record::Record;
 use basalt_engine::units::Incarnation;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use crate::api::bucket_config::{DefaultEncryption, Lock, RulesRevision};
+use crate::api::bucket_config::{DefaultEncryption, Lock, RulesRevision, Training};
 use crate::api::versioning_exclusions::VersioningExclusions;
 use crate::api::{Bucket, Versioning};
 
@@ -35,6 +35,8 @@ pub struct Value {
     pub rules: Option<RulesRevision>,
     pub replication: Option<RulesRevision>,
     pub encryption: Option<DefaultEncryption>,
+    /// Stored in the record's class, where earlier releases ignore it.
+    pub training: Option<Training>,
 }
 
 const VALUE_BYTES: usize = 17;
@@ -47,9 +49,17 @@ const REPLICATION: u8 = 16;
 const ENCRYPTION: u8 = 32;
 /// The class of a "closing" record whose bucket is really opening. Format 1 builds treat a bucket
 /// in an unknown state as deleted; with this encoding they leave it to the operation in progress.
-pub(crate) const OPENING_CLASS: u8 = 1;
+const OPENING_CLASS: u8 = 1;
+/// The bit of the class that marks training data. The upper four bits then hold the data shards, or 0.
+const TRAINING_CLASS: u8 = 2;
 
 impl Value {
+    pub(crate) fn class(&self) -> u8 {
+        let training = |it: Training| TRAINING_CLASS | it.data_shards.unwrap_or(0) << 4;
+        self.training.map_or(0, training)
+            | if self.state == State::Opening { OPENING_CLASS } else { 0 }
+    }
+
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(VALUE_BYTES + 1);
         out.put_u64_le(self.incarnation.0);
@@ -93,6 +103,7 @@ impl Value {
             rules: self.rules,
             replication: self.replication,
             encryption: self.encryption.clone(),
+            training: self.training,
         }
     }
 
@@ -107,7 +118,7 @@ impl Value {
         let word = |at: usize| u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight"));
         let state = match bytes[16] {
             1 => State::Open,
-            2 if record.class() == OPENING_CLASS => State::Opening,
+            2 if record.class() & OPENING_CLASS != 0 => State::Opening,
             2 => State::Closing,
             3 => State::Opening,
             _ => return None,
@@ -142,7 +153,9 @@ impl Value {
             _ => Some(DefaultEncryption::take(&mut rest)?),
         };
         let exempt = VersioningExclusions::decode(said & FOLDERS != 0, rest)?;
+        let data_shards = Some(record.class() >> 4).filter(|it| Training::DATA_SHARDS.contains(it));
         Some(Self {
+            training: (record.class() & TRAINING_CLASS != 0).then_some(Training { data_shards }),
             incarnation,
             created_ms,
             state,

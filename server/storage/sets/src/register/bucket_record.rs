@@ -15,7 +15,7 @@ use super::cluster::{Consistency, Content, RecordRead, Stored};
 use crate::api::bucket_config::RulesRevision;
 use crate::api::{Bucket, Versioning};
 use crate::error::{Error, Result};
-use crate::format::bucket::{OPENING_CLASS, State, Value};
+use crate::format::bucket::{State, Value};
 use crate::lru::Lru;
 use crate::shared_read::LEASE_EXPIRY;
 
@@ -193,8 +193,7 @@ impl Registers {
         before: &RecordRead,
     ) -> Result<OperationId> {
         let records = self.cluster_records();
-        let class = if value.state == State::Opening { OPENING_CLASS } else { 0 };
-        let content = Content { class, ..records.content(value.encode()) };
+        let content = Content { class: value.class(), ..records.content(value.encode()) };
         let operation = OperationId(content.version.0);
         let stored = records.write(&bucket_key(name), before.unchanged(), Some(content)).await?;
         self.publish_bucket(stored).await;
@@ -240,12 +239,19 @@ pub struct CachedBucket {
     /// Whether the bucket has replication rules, so that a write may have to wait for a synchronous
     /// target.
     pub is_replicated: bool,
+    pub has_training_data: bool,
 }
 
 impl CachedBucket {
     /// Attributes for reading a version by its id, whether or not its bucket still exists.
     pub fn versioned(incarnation: Incarnation) -> Self {
-        Self { incarnation, keeps_versions: true, rules: None, is_replicated: false }
+        Self {
+            incarnation,
+            keeps_versions: true,
+            rules: None,
+            is_replicated: false,
+            has_training_data: false,
+        }
     }
 
     pub fn of(bucket: &Bucket) -> Self {
@@ -255,6 +261,7 @@ impl CachedBucket {
             keeps_versions,
             rules: bucket.rules,
             is_replicated: bucket.replication.is_some(),
+            has_training_data: bucket.training.is_some(),
         }
     }
 }

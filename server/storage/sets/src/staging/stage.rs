@@ -125,6 +125,9 @@ pub(super) fn write_shards<'a>(
             let (whole, _room) = small_shards(layout, intake).await?;
             push_data(&mut hash, layout, &whole, None, layout.bytes);
             intake.end().await?;
+            if let Some(place) = target.stager.read_copy_place() {
+                target.stager.payload_io().offer_training_copy((place, target.key), layout, &whole);
+            }
             // Bodies that share a journal write resume together, and then share the lanes of the hash.
             return Ok((shards.write_small(whole).await?, hash.finish().await));
         }

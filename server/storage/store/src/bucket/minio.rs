@@ -36,6 +36,7 @@ impl Buckets {
                 rules: None,
                 replication: None,
                 encryption: None,
+                training: None,
             };
             for _ in 0..ATTEMPTS {
                 // In this order, so that a bucket which a client has deleted stays deleted.

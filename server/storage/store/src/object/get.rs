@@ -286,7 +286,8 @@ impl Objects {
         let stored = Key::new(Keyspace::Objects, known.incarnation, key);
         let with_copy = attach.has_copy();
         let find = async |home: RoutedKey| {
-            let (set, read) = (home.place.set, self.read_head(&home, &stored, attach).await?);
+            let (set, read) =
+                (home.place.set, self.read_head(&home, known, &stored, attach).await?);
             if self.minio().backs(bucket, known.incarnation) && awaits_import(&read) {
                 return Ok(None);
             }
@@ -331,13 +332,24 @@ impl Objects {
         }
     }
 
-    async fn read_head(&self, home: &RoutedKey, key: &Key, attach: Attach<'_>) -> Result<KeyRead> {
+    async fn read_head(
+        &self,
+        home: &RoutedKey,
+        bucket: CachedBucket,
+        key: &Key,
+        attach: Attach<'_>,
+    ) -> Result<KeyRead> {
         let (registers, set, first) = (home.registers(), home.place.set, home.place.first_drive);
-        let guess = self.state.shard_guesses.guess(key.bucket());
+        let guess = self.state.shard_guesses.guess(key.bucket(), bucket.has_training_data);
         let (Attach::CopyOrShards(early), Some(bytes_max)) = (attach, guess) else {
             return registers.read_head(set, key, first, attach.has_copy()).await;
         };
-        let read_copy = self.payload_io().request_read_copy((set, first), key, bytes_max);
+        let read_copy = self.payload_io().request_read_copy(
+            (set, first),
+            key,
+            bytes_max,
+            bucket.has_training_data,
+        );
         let (read, shards) = match read_copy.as_ref().is_some_and(|it| it.fetches_copy()) {
             true => (registers.read_head(set, key, first, true).await?, None),
             false => registers.read_head_and_shards(set, key, first, bytes_max).await?,

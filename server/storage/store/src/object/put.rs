@@ -88,17 +88,14 @@ impl Objects {
         body: &mut impl Source,
     ) -> Result<Written> {
         let mut prepared = self.prepare_put(&put, extension, purpose).await?;
-        let PreparedPut { home, key, before, object_key, .. } = &prepared;
-        let (stager, object_key) = (self.stager(), object_key.as_ref());
+        let PreparedPut { home, bucket, key, before, object_key, .. } = &prepared;
+        let stager = self.stager().with_read_copies_at(bucket.training.map(|_| home.place));
+        let object_key = object_key.as_ref();
         let operation = OperationId(self.runtime().random_u128());
         let bytes = ObjectKey::payload_bytes(object_key, put.size);
-        let layout = stager.layout(
-            operation,
-            home.place,
-            put.class,
-            Content::uncompressed(bytes, 0),
-            before,
-        )?;
+        let data_shards_max = bucket.training.unwrap_or_default().data_shards_max(bytes);
+        let content = (Content::uncompressed(bytes, 0), data_shards_max);
+        let layout = stager.layout_within(operation, home.place, put.class, content, before)?;
         let layout = stager.with_room(key, put.class, layout).await?;
         let offered_id = self.offer_preview(&put, &prepared, operation);
         let encoding = stager.encoding(&put.key, || &put.metadata, put.size, object_key);

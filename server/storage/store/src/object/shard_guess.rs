@@ -35,6 +35,7 @@ struct History {
     score: i8,
     /// Twice the length of recent shards. Memory is admitted for shards of this length.
     shard_bytes_max: u32,
+    has_downloads: bool,
 }
 
 /// One core's history of downloads.
@@ -50,25 +51,26 @@ impl Default for ShardGuesses {
 }
 
 impl ShardGuesses {
-    /// The longest shard to request with the digests; `None` to request none.
-    pub(super) fn guess(&self, bucket: Incarnation) -> Option<u32> {
-        let History { score, shard_bytes_max } = self.history(bucket).get();
-        self.forced.get().or((score > 0).then_some(shard_bytes_max))
+    /// The longest shard to request with the digests; `None` to request none. Training data is
+    /// expected to be small until a download shows otherwise.
+    pub(super) fn guess(&self, bucket: Incarnation, has_training_data: bool) -> Option<u32> {
+        let History { score, shard_bytes_max, has_downloads } = self.history(bucket).get();
+        let first = (has_training_data && !has_downloads).then_some(SMALL_SHARD_BYTES_MAX as u32);
+        self.forced.get().or(first).or((score > 0).then_some(shard_bytes_max))
     }
 
     pub(super) fn note(&self, bucket: Incarnation, used: ShardUse) {
-        let History { score, shard_bytes_max } = self.history(bucket).get();
-        self.history(bucket).set(match used {
-            ShardUse::All { shard_bytes } => History {
-                score: (score + 1).min(SCORE_MAX),
-                shard_bytes_max: (shard_bytes_max - shard_bytes_max / DECAY_DIVISOR)
+        let History { score, shard_bytes_max, .. } = self.history(bucket).get();
+        let (score, shard_bytes_max) = match used {
+            ShardUse::All { shard_bytes } => (
+                (score + 1).min(SCORE_MAX),
+                (shard_bytes_max - shard_bytes_max / DECAY_DIVISOR)
                     .max((2 * shard_bytes).min(SMALL_SHARD_BYTES_MAX) as u32),
-            },
-            ShardUse::Wasted => {
-                History { score: (score - WASTE_PENALTY).max(SCORE_MIN), shard_bytes_max }
-            }
-            ShardUse::NoShards => History { score: score - i8::from(score > 0), shard_bytes_max },
-        });
+            ),
+            ShardUse::Wasted => ((score - WASTE_PENALTY).max(SCORE_MIN), shard_bytes_max),
+            ShardUse::NoShards => (score - i8::from(score > 0), shard_bytes_max),
+        };
+        self.history(bucket).set(History { score, shard_bytes_max, has_downloads: true });
     }
 
     pub(super) fn force(&self, shard_bytes_max: u32) {
@@ -90,7 +92,7 @@ mod tests {
     /// How many of these downloads request shards.
     fn guesses(history: &ShardGuesses, downloads: &[ShardUse]) -> usize {
         let guessed = |used: &&ShardUse| {
-            let guess = history.guess(BUCKET);
+            let guess = history.guess(BUCKET, false);
             history.note(BUCKET, **used);
             guess.is_some()
         };
@@ -101,7 +103,10 @@ mod tests {
     fn the_guessed_shard_size_follows_the_downloads_of_its_bucket() {
         let history = ShardGuesses::default();
         assert_eq!(guesses(&history, &[WHOLE; 100]), 99);
-        assert_eq!((history.guess(BUCKET), history.guess(Incarnation(2))), (Some(20_000), None));
+        assert_eq!(
+            (history.guess(BUCKET, false), history.guess(Incarnation(2), false)),
+            (Some(20_000), None)
+        );
         assert_eq!(guesses(&history, &[ShardUse::NoShards; 100]), 4);
         assert_eq!(guesses(&history, &[WHOLE; 100]), 99);
         assert_eq!(guesses(&history, &[ShardUse::Wasted; 100]), 1);
@@ -117,8 +122,8 @@ mod tests {
     fn the_limit_on_shards_rises_at_once_and_falls_slowly() {
         let history = ShardGuesses::default();
         guesses(&history, &[WHOLE, ShardUse::All { shard_bytes: 60_000 }, WHOLE]);
-        assert_eq!(history.guess(BUCKET), Some(61_440));
+        assert_eq!(history.guess(BUCKET, false), Some(61_440));
         guesses(&history, &[WHOLE; 20]);
-        assert_eq!(history.guess(BUCKET), Some(20_000));
+        assert_eq!(history.guess(BUCKET, false), Some(20_000));
     }
 }

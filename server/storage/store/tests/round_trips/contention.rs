@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use basalt_engine::request::{Refusal, Reply, Request};
 use basalt_engine::seam::{Clock, Random};
-use basalt_engine::units::Ballot;
+use basalt_engine::units::{Ballot, SetIndex};
 use basalt_sets::api::Condition;
 use basalt_sets::sets::query::STEP_DEADLINE;
 use basalt_store::{Error, Store};
@@ -63,6 +63,28 @@ fn one_of_many_conditional_writes_wins_and_the_others_learn_that() {
             }
         });
     }
+}
+
+/// The time that 256 writers on eight cores take, with a key each or with one for all.
+async fn time_of_writers(set: &Set, key_of: impl Fn(usize) -> String) -> Duration {
+    let (cores, start) = (Vec::from_iter((0..8).map(|_| set.store())), set.runtime.now());
+    let write = async |writer: usize| put(&cores[writer % 8], &key_of(writer), &Bytes::new()).await;
+    join_all((0..256).map(write)).await;
+    set.runtime.now().since(start)
+}
+
+#[test]
+fn many_unconditional_writers_of_one_key_share_commits() {
+    on_new_set(async |set, store| {
+        delay_randomly(&set, Duration::from_millis(2), 0);
+        let separate = time_of_writers(&set, |writer| writer.to_string()).await;
+        let together = time_of_writers(&set, |_| "key".into()).await;
+        let object = store.objects().object(BUCKET, &KEY, None, false).await.expect("found");
+        let read = store.registers().for_records().read_key_here(SetIndex(0), &object.key).await;
+        let slot = read.expect("readable").slot();
+        println!("{slot:?} after {together:?}; a key each takes {separate:?}");
+        assert!(slot.sequence <= 16, "{slot:?}");
+    });
 }
 
 #[test]

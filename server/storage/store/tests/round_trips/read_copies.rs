@@ -7,7 +7,7 @@ use basalt_engine::read_copy::ReadCopyState;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::Clock;
 use basalt_sets::api::{Body, Deletion};
-use basalt_store::{Span, Store};
+use basalt_store::{Span, Store, Training};
 use bytes::Bytes;
 
 use crate::get::{SAMPLE_BYTES, drive_of, put_samples};
@@ -63,6 +63,39 @@ fn a_sample_takes_one_drive_read_from_the_third_pass_over_the_data_on() {
             assert_eq!((cost.drive_reads, cost.round_trips), (1, 1), "{cost:?}");
         }
         assert_eq!(fourth.iter().map(Cost::all_requests).min(), Some(9));
+    });
+}
+
+#[test]
+fn a_sample_of_training_data_takes_one_drive_read_after_a_restart_and_four_without_a_copy() {
+    for (data_shards, has_copies, reads) in
+        [(None, true, 1), (Some(4), true, 1), (Some(4), false, 4)]
+    {
+        on_new_set(async move |mut set, _| {
+            set.has_read_copies = has_copies;
+            let store = set.store();
+            let training = Some(Training { data_shards });
+            store.buckets().set_training(BUCKET, training).await.expect("marked");
+            let samples = put_samples(&set, &store, 40).await;
+            set.runtime.sleep(Duration::from_millis(200)).await;
+            set.restart(u64::MAX).await;
+            // The first GETs also read the bucket and pages of the index.
+            let first = epoch(&set, &set.store(), &samples).await;
+            let mut later =
+                Vec::from_iter(first[10..].iter().map(|it| (it.drive_reads, it.round_trips)));
+            later.sort_unstable();
+            assert_eq!(later[later.len() * 9 / 10], (reads, 1), "{first:?}");
+        });
+    }
+}
+
+#[test]
+fn an_overwrite_of_training_data_replaces_its_copy() {
+    with_copies(async |set, store, _| {
+        store.buckets().set_training(BUCKET, Some(Training::default())).await.expect("marked");
+        let newer = set.random_body(SAMPLE_BYTES + 1);
+        assert_eq!(set.cost(put(&store, "1", &newer)).await.requests("OfferReadCopy"), 1);
+        assert_eq!(set.cost(get(&store, "1", &newer)).await.drive_reads, 1);
     });
 }
 

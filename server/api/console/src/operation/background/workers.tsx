@@ -42,6 +42,7 @@ const PURPOSES: Record<string, string> = {
   "secret-rewrap": "Re-encrypts secrets after the root credentials change",
   "site-sync": "Exchanges identities and buckets with sites",
   "table-maintenance": "Expires snapshots and finishes table purges",
+  training: "Makes the read copies of buckets with training data",
   "upload-sweep": "Aborts idle multipart uploads",
   "usage-scanner": "Counts objects by size and versions for the metrics",
 };

@@ -13,7 +13,8 @@ use basalt_net::wire::handshake::{
 };
 use basalt_net::wire::message::{
     Body, Call, CallAnswer, PositionReport, PositionState, ReceivedReplies, ReceivedRequests,
-    VERSION, open_call, open_call_answer, pack_answers, pack_call, pack_call_answer, pack_requests,
+    RequestBatch, VERSION, open_batches, open_call, open_call_answer, pack_answers, pack_batches,
+    pack_call, pack_call_answer, pack_requests,
 };
 use bytes::Bytes;
 
@@ -21,6 +22,17 @@ fn bodies() -> Vec<Vec<u8>> {
     let key = Key::new(Keyspace::Objects, Incarnation(7), b"a/key");
     let payload = PayloadId(9);
     let buffer = SharedBuffer::from(Buffer::zeroed(BlockCount(2)));
+    let digests = |ticket| {
+        let digest =
+            |drive| (DriveIndex(drive), Request::Digest { key: key.clone(), payload: drive == 1 });
+        RequestBatch {
+            ticket,
+            set: SetIndex(0),
+            requests: [0, 1, 2].map(digest).into(),
+            may_wait: true,
+        }
+    };
+    let batches = pack_batches(VERSION, vec![digests(1), digests(2)]);
     let requests = vec![
         (DriveIndex(0), Request::Digest { key: key.clone(), payload: true }),
         (DriveIndex(1), Request::StageWrite { payload, run: 1, buffer }),
@@ -45,6 +57,7 @@ fn bodies() -> Vec<Vec<u8>> {
     let mark = Call::Mark { ticket: 3, deployment: DeploymentId(4), first: SetIndex(0) };
     let packed = [
         pack_requests(VERSION, 7, SetIndex(0), requests),
+        batches,
         pack_answers(answers),
         pack_call(1, &mark),
         pack_call_answer(VERSION, 1, &CallAnswer::PositionReports(reports)),
@@ -81,6 +94,9 @@ fn frames() {
             && let Ok(answers) = arrived.open(buffers(arrived.segments()))
         {
             pack_answers(answers);
+        }
+        for batch in open_batches(aligned(&bytes)).unwrap_or_default() {
+            pack_requests(VERSION, batch.ticket, batch.set, batch.requests);
         }
         let _ = open_call(aligned(&bytes));
         let _ = open_call_answer(aligned(&bytes));

@@ -9,10 +9,13 @@
 
 use std::cell::Cell;
 
-use basalt_engine::read_copy::{READ_COPY_BYTES_MAX, ReadCopy, ReadCopyState};
+use basalt_engine::read_copy::{
+    OfferReason, READ_COPY_BYTES_MAX, READ_COPY_DATA_SHARDS_MIN, ReadCopy, ReadCopyState,
+};
 use basalt_engine::record::Layout;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::{Clock, Spawn};
+use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Incarnation, Key, SetIndex};
 use basalt_net::lag::Lag;
 use basalt_net::wire::message::VERSION_READ_COPIES;
@@ -25,8 +28,6 @@ use crate::payload::admission::Permit;
 use crate::payload::window::SLICE_BYTES;
 use crate::sets::query::{DriveQuery, LAST_RESORT, STEP_DEADLINE};
 
-/// With fewer data shards, a copy saves too little to be worth its write.
-const DATA_SHARDS_MIN: u8 = 4;
 /// Buckets whose incarnations are equal modulo this share a score.
 const SCORES: usize = 1024;
 const SCORE_MIN: i8 = -1;
@@ -46,8 +47,8 @@ impl Default for ReadCopyPolicy {
 }
 
 impl ReadCopyPolicy {
-    fn expects_copy(&self, bucket: Incarnation) -> bool {
-        self.score(bucket).get() > 0
+    fn expects_copy(&self, bucket: Incarnation, has_training_data: bool) -> bool {
+        self.score(bucket).get() + i8::from(has_training_data) > 0
     }
 
     fn note(&self, bucket: Incarnation, has_copy: bool) {
@@ -81,13 +82,45 @@ impl ReadCopyRequest {
 
 /// Whether a payload may have a read copy.
 pub fn qualifies(layout: &Layout) -> bool {
-    layout.bytes <= READ_COPY_BYTES_MAX && layout.data_shards >= DATA_SHARDS_MIN
+    layout.bytes <= READ_COPY_BYTES_MAX && layout.data_shards >= READ_COPY_DATA_SHARDS_MIN
 }
 
 impl PayloadIo {
     /// Applies the setting `read_copies enable`. Existing copies are evicted when they are idle.
     pub fn enable_read_copies(&self, is_enabled: bool) {
         self.state.read_copies.is_enabled.set(is_enabled);
+    }
+
+    pub fn has_read_copies(&self) -> bool {
+        self.state.read_copies.is_enabled.get()
+    }
+
+    /// Sends the payload that consists of `pieces` to a drive in the background, if memory is spare.
+    pub(in crate::payload) fn offer_copy<'a>(
+        &self,
+        (set, drive): (SetIndex, DriveIndex),
+        (key, layout): (&Key, &Layout),
+        pieces: impl Iterator<Item = &'a Bytes>,
+        reason: OfferReason,
+    ) {
+        let Some(room) = self.read_budget().try_admit_spare(layout.bytes) else { return };
+        let mut bytes = pieces.map(|piece| &piece[..]).collect::<Vec<_>>().concat();
+        bytes.truncate(layout.bytes as usize);
+        let copy = ReadCopy::new(layout.payload, bytes.into());
+        let offer = Request::OfferReadCopy { key: key.clone(), copy, reason };
+        let sets = self.sets().clone();
+        let mut replies = sets.mailbox().send(set, vec![(drive, offer)]);
+        let until = self.runtime().now().plus(STEP_DEADLINE);
+        self.runtime().spawn(async move {
+            sets.next_before(&mut replies, until).await;
+            drop(room);
+        });
+    }
+
+    /// The drives that are worth asking for a copy.
+    pub(in crate::payload) fn healthy_drives(&self, set: SetIndex) -> DriveSet {
+        let sets = self.sets();
+        sets.voting_drives(set) - sets.backed_off(set) - sets.lag(set, Lag::lagging)
     }
 
     /// Notes a download whose shards should have been requested with the digests.
@@ -102,21 +135,20 @@ impl PayloadIo {
         (set, drive): (SetIndex, DriveIndex),
         key: &Key,
         shard_bytes_max: u32,
+        has_training_data: bool,
     ) -> Option<Box<ReadCopyRequest>> {
         let (sets, policy) = (self.sets(), &self.state.read_copies);
         let drives = sets.quorums(set).drives as u8;
         let data_shards = drives.saturating_sub(sets.parity(set, StorageClass::Standard));
-        let healthy =
-            || sets.voting_drives(set) - sets.backed_off(set) - sets.lag(set, Lag::lagging);
         if !policy.is_enabled.get()
-            || data_shards < DATA_SHARDS_MIN
-            || !healthy().contains(drive)
+            || data_shards < READ_COPY_DATA_SHARDS_MIN
+            || !self.healthy_drives(set).contains(drive)
             || !sets.connected_peers_support(VERSION_READ_COPIES)
         {
             return None;
         }
         let bytes = (u64::from(shard_bytes_max) * u64::from(data_shards)).min(READ_COPY_BYTES_MAX);
-        let expects_copy = policy.expects_copy(key.bucket());
+        let expects_copy = policy.expects_copy(key.bucket(), has_training_data);
         let room = expects_copy.then(|| self.read_budget().try_admit_spare(bytes)).flatten();
         let bytes_max = if room.is_some() { bytes as u32 } else { 0 };
         let request = vec![(drive, Request::ReadCopy { key: key.clone(), bytes_max })];
@@ -199,22 +231,11 @@ impl PayloadReader {
         let pieces = || std::iter::once(first).chain(&self.ready);
         let is_whole =
             || pieces().map(|piece| piece.len() as u64).sum::<u64>() == self.layout.bytes;
-        if !request.is_wanted || !is_whole() {
-            return;
+        if request.is_wanted && is_whole() {
+            let reason =
+                if request.is_unusable { OfferReason::Replacement } else { OfferReason::Wanted };
+            let (drive, payload) = ((request.set, request.drive), (&self.key, &self.layout));
+            self.payload_io.offer_copy(drive, payload, pieces(), reason);
         }
-        let Some(room) = self.payload_io.read_budget().try_admit_spare(self.layout.bytes) else {
-            return;
-        };
-        let bytes = pieces().map(|piece| &piece[..]).collect::<Vec<_>>().concat();
-        let copy = ReadCopy::new(self.layout.payload, bytes.into());
-        let offer =
-            Request::OfferReadCopy { key: self.key.clone(), copy, replaces: request.is_unusable };
-        let sets = self.payload_io.sets().clone();
-        let mut replies = sets.mailbox().send(request.set, vec![(request.drive, offer)]);
-        let until = self.payload_io.runtime().now().plus(STEP_DEADLINE);
-        self.payload_io.runtime().spawn(async move {
-            sets.next_before(&mut replies, until).await;
-            drop(room);
-        });
     }
 }

@@ -1,0 +1,87 @@
+//! A bucket that is marked as training data has a read copy of each sample, also of earlier ones and
+//! after a restart. Its choice of data shards lasts, and survives the loss of a node.
+
+use std::time::Duration;
+
+use basalt_engine::units::SetIndex;
+use basalt_jobs::Jobs;
+use basalt_store::Training;
+use basalt_world::processes;
+use basalt_world::scripted::{BUCKET, ScriptedCluster, tell};
+
+use crate::small_requests::{SAMPLE_BYTES, download, four_by_four};
+
+const SAMPLES: u64 = 40;
+
+async fn put_samples(cluster: &ScriptedCluster) {
+    for key in 0..SAMPLES {
+        assert_eq!(cluster.put(&key.to_string(), SAMPLE_BYTES).await, Ok(()));
+    }
+}
+
+async fn mark(cluster: &ScriptedCluster, data_shards: Option<u8>) {
+    let training = Some(Training { data_shards });
+    cluster.store().buckets().set_training(BUCKET, training).await.expect("marked");
+}
+
+/// Downloads each sample, and returns how many came from read copies.
+async fn epoch(cluster: &ScriptedCluster) -> u64 {
+    let store = cluster.store();
+    let before = store.payload_io().windows().from_read_copies;
+    for key in 0..SAMPLES {
+        download(&store, &key.to_string(), SAMPLE_BYTES).await;
+    }
+    store.payload_io().windows().from_read_copies - before
+}
+
+#[test]
+fn the_copies_of_puts_serve_the_first_epoch_after_all_nodes_were_killed() {
+    tell(1, four_by_four(), async |cluster| {
+        mark(cluster, None).await;
+        put_samples(cluster).await;
+        cluster.pass(Duration::from_secs(3)).await;
+        cluster.restart().await;
+        cluster.pass(Duration::from_secs(10)).await;
+        assert_eq!(epoch(cluster).await, SAMPLES);
+    });
+}
+
+#[test]
+fn existing_objects_get_copies_after_the_mark_is_set() {
+    tell(2, four_by_four(), async |cluster| {
+        put_samples(cluster).await;
+        mark(cluster, None).await;
+        cluster.pass(Duration::from_secs(130)).await;
+        assert_eq!(epoch(cluster).await, SAMPLES);
+    });
+}
+
+#[test]
+fn fewer_data_shards_are_not_widened_while_they_are_chosen_and_survive_a_node() {
+    tell(3, four_by_four(), async |cluster| {
+        mark(cluster, Some(4)).await;
+        put_samples(cluster).await;
+        let (store, key) = (cluster.store(), "0".into());
+        let shards = async || {
+            let object = store.objects().object(BUCKET, &key, None, false).await.expect("found");
+            (object.record.payload(0).data_shards, object.record.payload(0).parity_shards)
+        };
+        let widen = async || {
+            store
+                .rebalancer()
+                .widen_some(SetIndex(0), None)
+                .await
+                .expect("all drives are up")
+                .versions
+        };
+        assert_eq!((widen().await, shards().await), (0, (4, 4)));
+        processes::kill(&cluster.machine, &cluster.shared, 2, false);
+        for key in 0..SAMPLES {
+            assert_eq!(cluster.read(&key.to_string(), 1, SAMPLE_BYTES).await, Ok(()));
+        }
+        cluster.recover().await;
+        cluster.pass(Duration::from_secs(30)).await;
+        store.buckets().set_training(BUCKET, None).await.expect("unmarked");
+        assert_eq!((widen().await, shards().await), (SAMPLES, (12, 4)));
+    });
+}
