@@ -191,8 +191,8 @@ pub enum Request {
         key: Key,
         bytes_max: u32,
     },
-    /// Offers a read copy. The reply does not say whether the drive stores it. Only for training
-    /// data does it wait until the drive can queue the copy.
+    /// Offers a read copy. The reply does not say whether the drive stores it, but it is
+    /// [`ReadCopyState::Wanted`] if the drive is too busy for this copy of training data.
     OfferReadCopy {
         key: Key,
         copy: ReadCopy,

@@ -307,7 +307,9 @@ impl<R: Runtime> Link<R> {
             return;
         }
         if matches!(outgoing, Outgoing::Answer(_, _, Reply::Run(_))) {
-            self.shared.runs_queued.borrow_mut().push_back(self.shared.runtime.now());
+            // Only the time after its deadline shows a backlog.
+            let due = deadline.unwrap_or_else(|| self.shared.runtime.now());
+            self.shared.runs_queued.borrow_mut().push_back(due);
         }
         self.shared.outgoing.borrow_mut().push_back(outgoing);
         let due = deadline.map_or(Due::Now, Due::At);
@@ -447,7 +449,7 @@ impl<R: Runtime> Link<R> {
 
     fn note_dequeued(&self, answers: &[(u32, DriveIndex, Reply)]) {
         let runs = answers.iter().filter(|(.., reply)| matches!(reply, Reply::Run(_))).count();
-        let oldest = self.shared.runs_queued.borrow_mut().drain(..runs).next();
+        let oldest = self.shared.runs_queued.borrow_mut().drain(..runs).min();
         if let Some((queued, (backlog, peer))) = oldest.zip(self.shared.backlog.get()) {
             let now = self.shared.runtime.now();
             backlog.note(*peer, now.since(queued), now);

@@ -1,7 +1,7 @@
 //! Decides how long a node keeps a drive's reply back, so that the replies to one batch share a frame.
 //!
 //! The first reply waits a little longer than it has taken itself. A drive that has missed such a
-//! deadline is not waited for until it is prompt again, so a slow or hung drive delays the others once.
+//! deadline is not waited for until it is prompt again with such a request, so a slow or hung drive delays the others once.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,19 +10,22 @@ use basalt_engine::seam::Moment;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, SET_DRIVES_MAX, SetIndex};
 
+use crate::latency::LatencyClass;
+
 /// With the first reply's own time, this is below the delay after which a reader asks other drives.
 const WAIT_MIN: Duration = Duration::from_millis(1);
 const WAIT_MAX: Duration = Duration::from_millis(10);
 /// A larger reply is worth a frame of its own, and the sooner it leaves, the sooner it is verified.
 const REPLY_BYTES_MAX: usize = 64 << 10;
 
-/// For each drive that one connection asks, the earliest deadline that it has not met yet.
+/// For each drive that one connection asks and each class of request, the earliest deadline that it has
+/// not met yet. A drive whose flushes hang still answers lookups at once.
 #[derive(Default)]
-pub(crate) struct Deadlines(BTreeMap<SetIndex, [Option<Moment>; SET_DRIVES_MAX]>);
+pub(crate) struct Deadlines(BTreeMap<(SetIndex, u8), [Option<Moment>; SET_DRIVES_MAX]>);
 
 /// The replies to one batch.
 pub(crate) struct ReplyGroup {
-    set: SetIndex,
+    kind: (SetIndex, u8),
     open: DriveSet,
     asked_at: Moment,
     /// Set by the first reply.
@@ -30,12 +33,15 @@ pub(crate) struct ReplyGroup {
 }
 
 impl ReplyGroup {
-    pub(crate) fn new(set: SetIndex, drives: DriveSet, now: Moment) -> Self {
-        Self { set, open: drives, asked_at: now, deadline: None }
-    }
-
-    pub(crate) fn is_complete(&self) -> bool {
-        self.open.is_empty()
+    /// `None` for one drive, whose reply has no other to be compared with.
+    pub(crate) fn new(
+        set: SetIndex,
+        class: LatencyClass,
+        drives: DriveSet,
+        now: Moment,
+    ) -> Option<Self> {
+        let kind = (set, class as u8);
+        (drives.len() > 1).then_some(Self { kind, open: drives, asked_at: now, deadline: None })
     }
 
     /// Notes a reply of `bytes`. Returns until when it may wait; `None` if it is sent now.
@@ -51,7 +57,7 @@ impl ReplyGroup {
         if now > deadline {
             return None;
         }
-        let unmet = deadlines.0.entry(self.set).or_default();
+        let unmet = deadlines.0.entry(self.kind).or_default();
         unmet[usize::from(drive.0)] = None;
         if bytes > REPLY_BYTES_MAX {
             return None;
@@ -74,7 +80,16 @@ mod tests {
 
     /// Asks three drives at `start`. Returns the deadlines of the replies, which come after these times.
     fn ask(deadlines: &mut Deadlines, start: u64, replies: &[u64]) -> Vec<Option<Moment>> {
-        let mut group = ReplyGroup::new(SetIndex(0), DriveSet::all(3), at(start));
+        ask_for(LatencyClass::Step, deadlines, start, replies)
+    }
+
+    fn ask_for(
+        class: LatencyClass,
+        deadlines: &mut Deadlines,
+        start: u64,
+        replies: &[u64],
+    ) -> Vec<Option<Moment>> {
+        let mut group = ReplyGroup::new(SetIndex(0), class, DriveSet::all(3), at(start)).unwrap();
         let reply =
             |(after, drive)| group.on_reply(deadlines, (DriveIndex(drive), 0), at(start + after));
         replies.iter().zip(0..).map(reply).collect()
@@ -86,6 +101,14 @@ mod tests {
         assert_eq!(ask(&mut Deadlines::default(), 0, &[100, 150, 900]), [deadline, deadline, None]);
         assert_eq!(ask(&mut Deadlines::default(), 0, &[100, 1_300]), [deadline, None]);
         assert_eq!(ask(&mut Deadlines::default(), 0, &[500_000]), [Some(at(510_000))]);
+    }
+
+    #[test]
+    fn a_prompt_lookup_does_not_make_a_drive_with_hung_flushes_awaited_again() {
+        let deadlines = &mut Deadlines::default();
+        ask(deadlines, 0, &[100, 100]);
+        ask_for(LatencyClass::Look, deadlines, 10_000, &[10, 10, 10]);
+        assert_eq!(ask(deadlines, 20_000, &[100, 100])[1], None);
     }
 
     #[test]

@@ -15,6 +15,7 @@ use basalt_engine::units::DriveIndex;
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 
+use crate::latency::LatencyClass;
 use crate::link::heartbeats::Side;
 use crate::link::{Frame, Link, LinkError, Stream, UNAWAITED_DELAY, read_exact, write_all};
 use crate::mailbox::Replies;
@@ -205,7 +206,11 @@ impl<R: Runtime> Responder<R> {
     fn serve(self: &Rc<Self>, service: &impl Service, batch: RequestBatch) {
         let (ticket, may_wait, this) = (batch.ticket, batch.may_wait, Rc::clone(self));
         let drives = batch.requests.iter().map(|(drive, _)| *drive).collect();
-        let mut group = ReplyGroup::new(batch.set, drives, self.runtime.now());
+        let first = batch.requests.first().filter(|_| !may_wait);
+        let class = first.map(|(_, request)| LatencyClass::of(request));
+        let mut group =
+            class.and_then(|it| ReplyGroup::new(batch.set, it, drives, self.runtime.now()));
+        let mut unanswered = batch.requests.len();
         let mut replies = service.ask(batch);
         // Sends `first`, and the replies that have arrived with it. Returns whether all are sent.
         let mut send = move |first: (DriveIndex, Reply), replies: &mut Replies| {
@@ -213,12 +218,15 @@ impl<R: Runtime> Responder<R> {
             let mut next = Some(first);
             while let Some((drive, reply)) = next {
                 let deadlines = &mut this.deadlines.borrow_mut();
-                let deadline = group.on_reply(deadlines, (drive, data_bytes(&reply)), now);
-                let deadline = if may_wait { Some(now.plus(UNAWAITED_DELAY)) } else { deadline };
+                let deadline = match &mut group {
+                    Some(group) => group.on_reply(deadlines, (drive, data_bytes(&reply)), now),
+                    None => may_wait.then(|| now.plus(UNAWAITED_DELAY)),
+                };
+                unanswered = unanswered.saturating_sub(1);
                 this.link.answer(ticket, drive, reply, deadline);
                 next = replies.try_next();
             }
-            group.is_complete()
+            unanswered == 0
         };
         if replies.try_next().is_some_and(|first| send(first, &mut replies)) {
             return;

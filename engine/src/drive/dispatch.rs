@@ -78,11 +78,10 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             | Request::ReadSmall { .. }
             | Request::ReadCopy { .. } => unreachable!("it was answered"),
             Request::OfferReadCopy { key, copy, reason } => {
-                self.read_copier.offer(self, &key, copy, reason).await;
-                Ok(Reply::Done)
+                Ok(self.read_copier.offer(self, &key, copy, reason).await)
             }
             Request::KeepReadCopy { key, payload } => {
-                Ok(Reply::ReadCopy(self.read_copier.keep(self, &key, payload)))
+                self.read_copier.keep(self, &key, payload).map(Reply::ReadCopy)
             }
             Request::TakeTurn { key, ticket, may_share } => {
                 Ok(self.turns.take(&self.runtime, key, ticket, may_share).await)

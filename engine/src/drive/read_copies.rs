@@ -1,7 +1,7 @@
 //! Reads, writes and evicts a drive's [read copies](crate::read_copy).
 //!
 //! One job does all writes and evictions, so at most one write is in flight. An offer that finds the
-//! queue full is dropped, and the key's next read repeats it. An offer of training data waits instead.
+//! queue full is dropped, and the key's next read repeats it. An offer of training data waits briefly.
 
 mod persistence;
 
@@ -15,7 +15,7 @@ use bytes::Bytes;
 use super::job::Job;
 use super::{Drive, State};
 use crate::buffer::Buffer;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::format::Extent;
 use crate::read_copy::directory::{self, copy_blocks};
 use crate::read_copy::table::{KeyHash, Limits, StoredCopy};
@@ -33,8 +33,8 @@ const CAPACITY_DIVISOR: u64 = 4;
 const HEADROOM_DIVISOR: u64 = 2;
 /// The size limit of the queue, and therefore of one write.
 const QUEUED_BLOCKS_MAX: BlockCount = BlockCount(256);
-/// How long an offer of training data waits for room in the queue.
-const QUEUE_WAIT_MAX: Duration = Duration::from_secs(1);
+/// How long an offer of training data waits for room in the queue. It holds its connection's credit meanwhile.
+const QUEUE_WAIT_MAX: Duration = Duration::from_millis(20);
 const EVICTION_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(super) struct ReadCopier<R> {
@@ -104,16 +104,21 @@ impl<R: Runtime> ReadCopier<R> {
         drive: &Drive<R, impl Storage>,
         key: &Key,
         payload: PayloadId,
-    ) -> ReadCopyState {
+    ) -> Result<ReadCopyState> {
+        if self.is_restoring() {
+            return Err(Error::Unavailable {
+                reason: "the drive is still loading its read copies",
+            });
+        }
         let state = &mut *drive.state.borrow_mut();
-        match state.read_copy(KeyHash::of(key)).filter(|copy| copy.payload == payload) {
+        Ok(match state.read_copy(KeyHash::of(key)).filter(|copy| copy.payload == payload) {
             Some(copy) => {
                 state.read_copies.note_training_data(copy, drive.runtime.now());
                 ReadCopyState::Present
             }
             None if self.has_room(state) => ReadCopyState::Wanted,
             None => ReadCopyState::Absent,
-        }
+        })
     }
 
     pub(super) async fn read(
@@ -148,21 +153,22 @@ impl<R: Runtime> ReadCopier<R> {
         Ok(Reply::ReadCopy(ReadCopyState::Attached(copy)))
     }
 
-    /// Queues `copy` for writing, unless it is corrupt or redundant, or the queue is full.
+    /// Queues `copy` for writing, unless it is corrupt or redundant, or the queue is full. Only an offer
+    /// of training data learns of a full queue.
     pub(super) async fn offer(
         &self,
         drive: &Rc<Drive<R, impl Storage>>,
         key: &Key,
         copy: ReadCopy,
         reason: OfferReason,
-    ) {
+    ) -> Reply {
         let is_training_data = reason == OfferReason::Training;
         let offer = Offer { key: KeyHash::of(key), copy, is_training_data };
         let fits_queue = || {
             let queued_blocks: u64 = self.queue.borrow().iter().map(|it| it.blocks().0).sum();
             queued_blocks + offer.blocks().0 <= QUEUED_BLOCKS_MAX.0
         };
-        if is_training_data && !fits_queue() {
+        if is_training_data && !fits_queue() && !self.is_restoring() {
             let progress = async {
                 while !fits_queue() && self.job.is_running() && self.job.next_step().await.is_ok() {
                 }
@@ -175,10 +181,16 @@ impl<R: Runtime> ReadCopier<R> {
         }
         let is_outdated = |it: &Offer| it.key == offer.key && is_training_data;
         self.queue.borrow_mut().retain(|queued| !is_outdated(queued));
+        if !fits_queue() {
+            return if is_training_data {
+                Reply::ReadCopy(ReadCopyState::Wanted)
+            } else {
+                Reply::Done
+            };
+        }
         let segment = Extent { start: BlockIndex(0), length: state.segments.segment_length() };
         let is_accepted = (1..=READ_COPY_BYTES_MAX).contains(&(offer.copy.bytes.len() as u64))
             && offer.blocks() <= directory::room_in(segment).length
-            && fits_queue()
             && self.queue.borrow().iter().all(|queued| queued.key != offer.key)
             && !offer.is_redundant(&state)
             && !self.has_failed.get()
@@ -187,6 +199,7 @@ impl<R: Runtime> ReadCopier<R> {
             self.queue.borrow_mut().push_back(offer);
             self.start(drive);
         }
+        Reply::Done
     }
 
     /// Evicts the copies that exceed their limits, unless that was done recently.

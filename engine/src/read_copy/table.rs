@@ -81,6 +81,8 @@ struct CopySegment {
     /// The number of copies in its stored directory, and whether that has the flag for training data.
     listed: (usize, bool),
     has_unlisted: bool,
+    /// Its directory did not say how full it once was.
+    is_restored: bool,
 }
 
 impl CopySegment {
@@ -255,7 +257,7 @@ impl ReadCopyTable {
             }
         }
         let segment = self.segment_of(start);
-        (segment.listed, segment.has_unlisted) = (listed, false);
+        (segment.listed, segment.has_unlisted, segment.is_restored) = (listed, false, true);
         if has_training_data {
             segment.training_until = now.plus(TRAINING_LEASE);
         }
@@ -323,7 +325,8 @@ impl ReadCopyTable {
         let (mut kept, mut evicted): (Vec<_>, Vec<_>) =
             self.segments.iter().partition(|(start, segment)| {
                 // Without outdated copies, it would only be filled again as it is.
-                let is_intact = segment.live > 0 && segment.live == segment.keys.len();
+                let is_intact =
+                    !segment.is_restored && segment.live > 0 && segment.live == segment.keys.len();
                 is_lent(**start)
                     && (segment.live_blocks >= live_blocks_min
                         || is_intact
@@ -463,6 +466,12 @@ mod tests {
         assert_eq!(table.evictions(|_| true, limits, minutes(0)), []);
         assert!(!store(&mut table, 4, limits, minutes(0)));
         assert_eq!(table.evictions(|_| true, limits, minutes(0)), [segment(0)]);
+        let mut restored = ReadCopyTable::new(0);
+        for start in [0, 1].map(segment) {
+            restored.restore(start, table.save(start, minutes(0)), minutes(0));
+        }
+        assert!(!store(&mut restored, 4, limits, minutes(0)));
+        assert_eq!(restored.evictions(|_| true, limits, minutes(0)), [segment(0)]);
     }
 
     #[test]

@@ -39,8 +39,12 @@ async fn offer(drive: &Rc<SimDrive>, id: u128, copy: ReadCopy) {
 }
 
 async fn offer_for(reason: OfferReason, drive: &Rc<SimDrive>, id: u128, copy: ReadCopy) {
-    let reply =
-        drive.handle(Request::OfferReadCopy { key: key(&id.to_string()), copy, reason }).await;
+    let offer = Request::OfferReadCopy { key: key(&id.to_string()), copy, reason };
+    let mut reply = drive.handle(offer.clone()).await;
+    while reason == OfferReason::Training && matches!(reply, Reply::ReadCopy(ReadCopyState::Wanted))
+    {
+        reply = drive.handle(offer.clone()).await;
+    }
     assert!(matches!(reply, Reply::Done), "{reply:?}");
 }
 
@@ -274,6 +278,22 @@ fn training_data_keeps_within_the_limit_and_gives_way_to_data() {
         assert_eq!(drive.read_copy_bytes(), 10 * SEGMENT_BYTES);
         assert_eq!(keep(drive, 400).await, ReadCopyState::Absent);
         assert_eq!(fill(drive).await, without);
+    });
+}
+
+#[test]
+fn only_training_data_is_written_beyond_the_daily_limit() {
+    on_new_drive(async |drive, clock, disk| {
+        let before = disk.counts().written_bytes;
+        for _ in 0..400 {
+            offer_for(OfferReason::Replacement, drive, 1, copy_of(1)).await;
+            clock.sleep(Duration::from_millis(50)).await;
+        }
+        let written = disk.counts().written_bytes - before;
+        assert!((10 * SEGMENT_BYTES..11 * SEGMENT_BYTES).contains(&written), "{written}");
+        offer_training_data(drive, 2..12).await;
+        pause(clock).await;
+        assert_eq!(scan(drive, clock, 2..12).await, 10);
     });
 }
 

@@ -223,3 +223,19 @@ fn the_help_begins_with_the_server_and_the_data_commands() {
         assert!(in_order.iter().map(|it| help.find(it).expect(&help)).is_sorted(), "{help}");
     }
 }
+
+#[test]
+fn a_bucket_is_marked_as_training_data_and_unmarked() {
+    let shell = Shell::with_server();
+    shell.ok("basalt mb s/samples");
+    let says = |command: &str, state: &str| {
+        let printed = shell.ok(&format!("basalt training {command} s/samples"));
+        assert_eq!(printed.trim(), format!("Bucket `samples` {state}"));
+    };
+    says("enable", "is marked as training data");
+    says("enable --data-shards 4", "is marked as training data, with 4 data shards");
+    shell.fails("basalt training enable --data-shards 2 s/samples", 1, "4 to 15");
+    says("info", "is marked as training data, with 4 data shards");
+    says("disable", "is not marked as training data");
+    says("info", "is not marked as training data");
+}

@@ -56,6 +56,9 @@ impl<R: Runtime> ReadCopier<R> {
         if drive.map().drive_count() <= READ_COPY_DATA_SHARDS_MIN.into() {
             return;
         }
+        // A file system that cannot tell where its holes are reports one from the first block on.
+        let is_known = unwritten.first().is_some_and(|hole| hole.start > BlockIndex(0));
+        let unwritten = if is_known { unwritten } else { &[] };
         let is_written = |start: &BlockIndex| {
             let next = unwritten.partition_point(|hole| hole.end() <= *start);
             unwritten.get(next).is_none_or(|hole| *start < hole.start)

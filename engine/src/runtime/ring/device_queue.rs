@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 
@@ -20,7 +20,7 @@ use crate::units::BLOCK_BYTES;
 const KERNEL_MIN: [u32; 2] = [7, 3];
 
 /// The requests that this process has in flight, by disk. Several drives may share one.
-static IN_FLIGHT: Mutex<BTreeMap<std::path::PathBuf, Arc<AtomicU32>>> = Mutex::new(BTreeMap::new());
+static IN_FLIGHT: Mutex<BTreeMap<PathBuf, Arc<AtomicU32>>> = Mutex::new(BTreeMap::new());
 
 /// The request queue of the disk under a file that cores may read.
 pub(super) struct DeviceQueue {
@@ -51,16 +51,22 @@ impl DeviceQueue {
 
     fn of_device(number: u64) -> Option<Self> {
         let device = format!("/sys/dev/block/{}:{}", libc::major(number), libc::minor(number));
-        Self::in_sysfs(&fs::canonicalize(device).ok()?)
+        let disks = fs::read_dir("/sys/block")
+            .ok()?
+            .filter_map(|it| fs::canonicalize(it.ok()?.path()).ok());
+        Self::in_sysfs(&fs::canonicalize(device).ok()?, disks)
     }
 
     /// Only a disk with hardware queues qualifies, or a partition of one. The depth of a RAID or a
-    /// logical volume says nothing about the disks below it.
-    fn in_sysfs(device: &Path) -> Option<Self> {
+    /// logical volume says nothing about the disks below it. Those of `all_disks` that are on
+    /// the same PCI function may share its tags, so each gets its part.
+    fn in_sysfs(device: &Path, all_disks: impl IntoIterator<Item = PathBuf>) -> Option<Self> {
         let disk = if device.join("partition").exists() { device.parent()? } else { device };
         let limit =
             |name: &str| fs::read_to_string(disk.join(name)).ok()?.trim().parse::<u32>().ok();
-        let depth = limit("queue/nr_requests")?.min(limit("mq/0/nr_tags")?);
+        let controller = disk.ancestors().find(|it| it.join("config").is_file()).unwrap_or(disk);
+        let sharing = all_disks.into_iter().filter(|other| other.starts_with(controller)).count();
+        let depth = limit("queue/nr_requests")?.min(limit("mq/0/nr_tags")? / sharing.max(1) as u32);
         let in_segments = limit("queue/max_segments")?.saturating_mul(BLOCK_BYTES as u32);
         let request_bytes = limit("queue/max_sectors_kb")?.saturating_mul(1024).min(in_segments);
         let in_flight = Arc::clone(IN_FLIGHT.lock().ok()?.entry(disk.to_owned()).or_default());
@@ -106,6 +112,25 @@ mod tests {
     }
 
     #[test]
+    fn the_disks_of_one_controller_divide_its_tags() {
+        let root = tempfile::tempdir().unwrap();
+        let disks = ["hba/sda", "hba/sdb", "other/sdc"].map(|name| root.path().join(name));
+        let files = [
+            "../config",
+            "queue/nr_requests",
+            "queue/max_segments",
+            "queue/max_sectors_kb",
+            "mq/0/nr_tags",
+        ];
+        for disk in &disks {
+            ["queue", "mq/0"].iter().for_each(|it| fs::create_dir_all(disk.join(it)).unwrap());
+            files.iter().for_each(|it| fs::write(disk.join(it), "64").unwrap());
+        }
+        let depth = |disk: &PathBuf| DeviceQueue::in_sysfs(disk, disks.clone()).unwrap().depth;
+        assert_eq!(disks.each_ref().map(depth), [32, 32, 64]);
+    }
+
+    #[test]
     fn cores_read_only_while_the_disk_of_all_its_partitions_is_half_idle() {
         let disk = tempfile::tempdir().unwrap();
         let write = |name: &str, value: &str| {
@@ -117,10 +142,10 @@ mod tests {
         write("queue/max_segments", "16");
         write("queue/max_sectors_kb", "128");
         write("p1/partition", "1");
-        assert!(DeviceQueue::in_sysfs(disk.path()).is_none(), "it has no hardware queue");
+        assert!(DeviceQueue::in_sysfs(disk.path(), []).is_none(), "it has no hardware queue");
         write("mq/0/nr_tags", "8");
-        let whole = DeviceQueue::in_sysfs(disk.path()).unwrap();
-        let partition = DeviceQueue::in_sysfs(&disk.path().join("p1")).unwrap();
+        let whole = DeviceQueue::in_sysfs(disk.path(), []).unwrap();
+        let partition = DeviceQueue::in_sysfs(&disk.path().join("p1"), []).unwrap();
         assert!(!whole.begin(68 << 10), "it takes two requests");
         assert_eq!([(); 3].map(|()| partition.begin(64 << 10)), [true, true, false]);
         whole.end(68 << 10);

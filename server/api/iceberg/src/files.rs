@@ -195,13 +195,11 @@ impl Warehouse<'_> {
                 Quota::Waived => objects.put_to_free_space(put, &mut body).await?,
             };
             let subject = (EventKind::Put, self.name(), key.as_bytes());
-            self.catalog
-                .events
-                .announce_catalog_file(
-                    subject,
-                    Version::written(&written, StorageClass::Standard, metadata),
-                )
-                .await;
+            let version = match written.is_replaced {
+                true => Version::named(None),
+                false => Version::written(&written, StorageClass::Standard, metadata),
+            };
+            self.catalog.events.announce_catalog_file(subject, version).await;
             Ok(written.name)
         })
     }

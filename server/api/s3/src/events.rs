@@ -205,7 +205,8 @@ impl Notifier {
             return None;
         }
         let (objects, key) = (self.store.objects(), bytes::Bytes::copy_from_slice(key));
-        Some(Version::read(&Box::pin(objects.head(bucket, &key, None)).await.ok()?))
+        let current = Box::pin(objects.head(bucket, &key, None)).await;
+        Some(current.as_ref().map_or(Version::named(None), Version::read))
     }
 
     /// As [`Self::replacement`], for the request's object.

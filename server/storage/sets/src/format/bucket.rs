@@ -64,7 +64,12 @@ impl Value {
         let mut out = BytesMut::with_capacity(VALUE_BYTES + 1);
         out.put_u64_le(self.incarnation.0);
         out.put_u64_le(self.created_ms);
-        out.put_u8(if self.state == State::Open { 1 } else { 2 });
+        out.put_u8(match self.state {
+            State::Open => 1,
+            // Earlier releases would not recognise its class.
+            State::Opening if self.training.is_some() => 3,
+            State::Opening | State::Closing => 2,
+        });
         out.put_u8(self.versioning as u8);
         let said = if self.exempt.folders { FOLDERS } else { 0 }
             | if self.quota_bytes.is_some() { QUOTA } else { 0 }

@@ -1,6 +1,8 @@
 //! Makes the [read copies](basalt_engine::read_copy) of a bucket with training data before any read:
 //! from the shards of a PUT, or from those of a stored object.
 
+use std::time::Duration;
+
 use basalt_engine::read_copy::{OfferReason, ReadCopy, ReadCopyState};
 use basalt_engine::record::Layout;
 use basalt_engine::request::{Reply, Request};
@@ -14,6 +16,10 @@ use crate::error::Result;
 use crate::placement::KeyLocation;
 use crate::sets::query::STEP_DEADLINE;
 
+/// A busy drive is offered a copy this often, with this pause.
+const OFFERS_MAX: u32 = 20;
+const OFFER_PAUSE: Duration = Duration::from_millis(200);
+
 /// The state of a stored object's read copy after [`PayloadIo::keep_training_copy`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum TrainingCopy {
@@ -22,7 +28,7 @@ pub enum TrainingCopy {
     Made,
     /// The drive's space or memory for copies is used up.
     NoRoom,
-    /// The drive did not answer.
+    /// The drive did not answer, or stayed too busy.
     Unreachable,
 }
 
@@ -66,9 +72,15 @@ impl PayloadIo {
         let copy = ReadCopy::new(layout.payload, self.whole_payload(key, layout).await?);
         let offer =
             Request::OfferReadCopy { key: key.clone(), copy, reason: OfferReason::Training };
-        Ok(match ask(offer).await {
-            Some(Reply::Done) => TrainingCopy::Made,
-            _ => TrainingCopy::Unreachable,
-        })
+        for _ in 0..OFFERS_MAX {
+            match ask(offer.clone()).await {
+                Some(Reply::Done) => return Ok(TrainingCopy::Made),
+                Some(Reply::ReadCopy(ReadCopyState::Wanted)) => {
+                    self.runtime().sleep(OFFER_PAUSE).await
+                }
+                _ => break,
+            }
+        }
+        Ok(TrainingCopy::Unreachable)
     }
 }
