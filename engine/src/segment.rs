@@ -429,8 +429,11 @@ impl Segments {
         }
         let fits = |&index: &usize| self.length.0 - self.table[index].filled >= blocks;
         let next = self.partial.iter().copied().find(fits).or_else(|| self.empty.first().copied());
+        if next.is_none() && self.can_grow() {
+            return AllocationResult::Grow;
+        }
         let Some(next) = next.or_else(|| self.take_any_back()) else {
-            return if self.can_grow() { AllocationResult::Grow } else { AllocationResult::Full };
+            return AllocationResult::Full;
         };
         assert!(next < self.existing, "segment {next} is opened beyond the end of the storage");
         assert!(!self.table[next].open, "segment {next} is opened twice");

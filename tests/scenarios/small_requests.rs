@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use basalt_engine::level::FeatureLevel;
+use basalt_engine::sim::Latency;
 use basalt_net::link::frames_sent;
 use basalt_store::{Body, ObjectInfo, Span};
 use basalt_world::node::SimStore;
@@ -12,8 +14,27 @@ pub(crate) const SAMPLE_BYTES: usize = 110 << 10;
 const CONNECTIONS: usize = 16;
 const REQUESTS: usize = 320;
 
-pub(crate) fn four_by_four() -> Setting {
-    Setting { nodes: 4, drives: 16, parity: 4, frames: true, segments: 1000, ..Setting::default() }
+/// Runs `story` on NVMe drives, with the memory and credit of production, once the start is over.
+pub(crate) fn on_four_by_four(seed: u64, story: impl AsyncFnOnce(&ScriptedCluster) + 'static) {
+    let micros = |from, to| Duration::from_micros(from)..Duration::from_micros(to);
+    let (write, flush) = (micros(15, 100), micros(50, 500));
+    let setting = Setting {
+        nodes: 4,
+        drives: 16,
+        parity: 4,
+        frames: true,
+        admitted_bytes_max: 224 << 20,
+        credit_bytes: 8 << 20,
+        segments: 1000,
+        latency: Latency { write, flush, slow_ppm: 0, ..Latency::default() },
+        has_instant_processors: true,
+        first_level: FeatureLevel::NEWEST,
+        ..Setting::default()
+    };
+    tell(seed, setting, async move |cluster| {
+        cluster.pass(Duration::from_secs(20)).await;
+        story(cluster).await;
+    });
 }
 
 /// Reads an object as a GET does, and verifies it.
@@ -44,20 +65,22 @@ fn put(bytes: usize) -> impl AsyncFn(&SimStore, String) {
     async move |store, key| drop(put_on(store, BUCKET, &key, bytes).await.expect("stored"))
 }
 
+/// The lookups of the key and of the bucket take four frames each, and a round with all nodes six.
+/// Concurrent PUTs share some of them, and the certificates take none of their own.
 #[test]
-fn a_small_put_and_an_overwrite_take_twelve_frames() {
-    tell(1, four_by_four(), async |cluster| {
-        for kind in ["PUT", "overwrite"] {
+fn a_small_put_takes_one_round_after_its_lookups_and_an_overwrite_two() {
+    on_four_by_four(1, async |cluster| {
+        for (kind, frames_max) in [("PUT", 15.5), ("overwrite", 21.5)] {
             let frames = frames_of(cluster, put(4096)).await;
             println!("{kind}: {frames:.2} frames");
-            assert!(frames <= 12.0, "{kind}: {frames} frames");
+            assert!(frames <= frames_max, "{kind}: {frames} frames");
         }
     });
 }
 
 #[test]
 fn the_first_get_of_a_sample_takes_six_and_a_half_frames() {
-    tell(2, four_by_four(), async |cluster| {
+    on_four_by_four(2, async |cluster| {
         frames_of(cluster, put(SAMPLE_BYTES)).await;
         let frames =
             frames_of(cluster, async |store, key| download(store, &key, SAMPLE_BYTES).await).await;

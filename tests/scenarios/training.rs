@@ -7,9 +7,9 @@ use basalt_engine::units::SetIndex;
 use basalt_jobs::Jobs;
 use basalt_store::Training;
 use basalt_world::processes;
-use basalt_world::scripted::{BUCKET, ScriptedCluster, tell};
+use basalt_world::scripted::{BUCKET, ScriptedCluster};
 
-use crate::small_requests::{SAMPLE_BYTES, download, four_by_four};
+use crate::small_requests::{SAMPLE_BYTES, download, on_four_by_four};
 
 const SAMPLES: u64 = 40;
 
@@ -36,7 +36,7 @@ async fn epoch(cluster: &ScriptedCluster) -> u64 {
 
 #[test]
 fn the_copies_of_puts_serve_the_first_epoch_after_all_nodes_were_killed() {
-    tell(1, four_by_four(), async |cluster| {
+    on_four_by_four(1, async |cluster| {
         mark(cluster, None).await;
         put_samples(cluster).await;
         cluster.pass(Duration::from_secs(3)).await;
@@ -48,7 +48,7 @@ fn the_copies_of_puts_serve_the_first_epoch_after_all_nodes_were_killed() {
 
 #[test]
 fn existing_objects_get_copies_after_the_mark_is_set() {
-    tell(2, four_by_four(), async |cluster| {
+    on_four_by_four(2, async |cluster| {
         put_samples(cluster).await;
         mark(cluster, None).await;
         cluster.pass(Duration::from_secs(130)).await;
@@ -58,7 +58,7 @@ fn existing_objects_get_copies_after_the_mark_is_set() {
 
 #[test]
 fn fewer_data_shards_are_not_widened_while_they_are_chosen_and_survive_a_node() {
-    tell(3, four_by_four(), async |cluster| {
+    on_four_by_four(3, async |cluster| {
         mark(cluster, Some(4)).await;
         put_samples(cluster).await;
         let (store, key) = (cluster.store(), "0".into());

@@ -1,7 +1,7 @@
 //! Lends empty segments to read copies ([`crate::read_copy`]).
 //!
-//! A lent segment still counts as free. An allocation that finds no empty segment takes it back at
-//! once, and the borrower learns of that from [`Segments::is_lent`].
+//! A lent segment still counts as free. An allocation that finds no empty segment, on a storage
+//! that cannot grow, takes it back at once, and the borrower learns of that from [`Segments::is_lent`].
 //!
 //! Invariant: a segment is not taken back while a write into it is in flight.
 

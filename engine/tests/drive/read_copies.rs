@@ -282,6 +282,23 @@ fn training_data_keeps_within_the_limit_and_gives_way_to_data() {
 }
 
 #[test]
+fn data_leaves_the_copies_alone_while_the_file_can_grow() {
+    let disk = disk_of(400);
+    disk.make_sparse();
+    with_drive(&disk, UNLIMITED, |drive, clock| async move {
+        offer_training_data(&drive, 0..30).await;
+        clock.sleep(Duration::from_secs(2)).await;
+    });
+    with_drive(&disk, UNLIMITED, |drive, clock| async move {
+        let data = key("data");
+        let stage = |id| stage_run(&drive, PayloadId(id), &data, OperationId(id), SHARD_BLOCKS);
+        let replies = join_all((100..200).map(stage)).await;
+        assert!(replies.iter().all(|reply| matches!(reply, Reply::Done)), "{replies:?}");
+        assert_eq!(scan(&drive, &clock, 0..30).await, 30);
+    });
+}
+
+#[test]
 fn only_training_data_is_written_beyond_the_daily_limit() {
     on_new_drive(async |drive, clock, disk| {
         let before = disk.counts().written_bytes;
