@@ -329,7 +329,7 @@ fn left_payload(set: SetIndex, key: &Key, digest: &Digest) -> Option<String> {
         Kind::Moved => record.payload_count() > 0,
         _ => record.payloads().any(|layout| layout.set != set.0),
     };
-    let (slot, record) = records.filter(|(_, record)| is_left(record)).last()?;
+    let (slot, record) = records.filter(|(_, record)| is_left(record)).next_back()?;
     let (at, kind, certified) = (slot.slot, record.kind(), slot.certified);
     let message =
         format!("set {} has payload of {key:?}, which has moved: {kind:?} in {at:?}", set.0);

@@ -24,6 +24,7 @@ mod space;
 mod start;
 mod table;
 mod user;
+mod volumes;
 mod work;
 
 use std::path::{Path, PathBuf};
@@ -57,7 +58,7 @@ pub(crate) struct Options {
     /// Measure this program instead of building the server
     #[arg(long, value_name = "PROGRAM")]
     server: Option<PathBuf>,
-    /// Programs to compare by turns: minio, weed (SeaweedFS), nginx, or other builds of this server
+    /// Programs to compare by turns: minio, weed (SeaweedFS), garage, nginx, or other builds of this server
     /// [default for the cluster: the MinIO that `cargo xtask ci` installs]
     #[arg(long, value_name = "PROGRAM")]
     beside: Vec<PathBuf>,
@@ -95,6 +96,9 @@ pub(crate) struct Options {
     #[arg(long, value_delimiter = ',', value_parser = basalt_bench::units::parse_size)]
     #[arg(num_args = 0.., default_missing_value = "4KiB,256KiB,10MiB", group = "mode")]
     sizes: Vec<u64>,
+    /// With --sizes: one drive instead of an erasure set
+    #[arg(long, requires = "sizes", conflicts_with = "drives")]
+    one_drive: bool,
     /// Instead, compare the workloads of --work on one node, such as listings and lost drives
     #[arg(long, group = "mode")]
     scenarios: bool,
@@ -168,6 +172,12 @@ impl Options {
         is_default || self.work.iter().any(|work| work.case(1).setup.is_cluster())
     }
 
+    /// The drives of a comparison.
+    fn layout(&self) -> Layout {
+        let one = self.one_drive.then_some(Layout { drives: 1, parity: 0 });
+        one.or(self.drives).unwrap_or(Layout::SIXTEEN)
+    }
+
     fn window(&self) -> Duration {
         self.seconds.unwrap_or(Duration::from_secs(if self.short { 2 } else { 8 }))
     }
@@ -193,6 +203,7 @@ impl Options {
             Self { client: true, .. } => (client::run, "--client"),
             Self { start: true, .. } => (start::run, "--start"),
             Self { epoll: true, .. } => (compare::run, "--epoll"),
+            Self { one_drive: true, .. } => (compare::run, "--sizes --one-drive"),
             _ if self.is_by_size() => (compare::run, "--sizes"),
             _ if self.is_of_cluster() => (compare::run, ""),
             _ => (compare::run, "--scenarios"),

@@ -80,8 +80,7 @@ impl TrainingPass {
             ConfirmedEntry::Live(key, _, record) => Some((key, copied_layout(&record)?)),
             ConfirmedEntry::Forwarded(..) | ConfirmedEntry::Group(_) => None,
         });
-        let mut outcomes =
-            stream::iter(objects).map(|it| keep(it)).buffer_unordered(OBJECTS_IN_FLIGHT);
+        let mut outcomes = stream::iter(objects).map(keep).buffer_unordered(OBJECTS_IN_FLIGHT);
         while let Some(outcome) = outcomes.next().await {
             *match outcome {
                 Ok(TrainingCopy::Present) => &mut self.counts.present,

@@ -24,10 +24,9 @@ use super::load::{Target, alongside};
 use super::profile::Recording;
 use super::program::{Kind, Program};
 use super::work::{Case, Setup, Verb, Work, Workload};
-use super::{Options, flush, page};
+use super::{Options, page, volumes};
 use crate::chaos::{BandwidthLimit, run_apart};
 use crate::command;
-use crate::server::Layout;
 use crate::verdict::Verdict;
 use results::{Results, Turn};
 use servers::{Confinement, Running};
@@ -85,6 +84,9 @@ pub(super) fn schedule(options: &Options) -> Result<(u32, Duration)> {
 
 pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
     let (rounds, window) = schedule(options)?;
+    if options.record {
+        volumes::require()?;
+    }
     let programs = Program::all(options)?;
     ensure!(
         !options.record || 1 < programs.len(),
@@ -111,11 +113,14 @@ pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
     }
     let results = Results::new(names, options.connections, turns);
     if verdict.is_success() {
-        let schedule = format!("medians of {rounds} turns of {} s", window.as_secs_f64());
-        let (tables, method) =
-            results.for_page(options.drives.unwrap_or(Layout::SIXTEEN), &schedule);
+        let schedule = format!(
+            "{}; medians of {rounds} turns of {} s",
+            volumes::method(),
+            window.as_secs_f64()
+        );
+        let (tables, method) = results.for_page(options.layout(), &schedule);
         page::publish(options, &tables, &method, &comparison.programs)?;
-        if options.is_by_size() {
+        if options.is_by_size() && !options.one_drive {
             // The chart is next to the performance page.
             let beside_page = options.record.then(|| command::repository().join("docs/reference"));
             results.write_chart(&beside_page.unwrap_or_else(command::target))?;
@@ -153,7 +158,7 @@ fn is_chosen(kind: Work, asked: &[Work]) -> bool {
 impl Comparison<'_> {
     fn run(&self, cases: &[Case], turns: &mut Vec<Turn>) -> Result<()> {
         let place = tempfile::tempdir_in(self.folder).context("a folder for the drives")?;
-        let layout = self.options.drives.unwrap_or(Layout::SIXTEEN);
+        let layout = self.options.layout();
         let mut servers = BTreeMap::new();
         // Scenarios alternate within each round. The cases of one size follow each other.
         for phase in cases.chunks(if self.options.is_by_size() { 1 } else { cases.len() }) {
@@ -201,7 +206,7 @@ impl Comparison<'_> {
     ) -> Result<Turn> {
         let Self { folder, rounds, window, .. } = *self;
         let (case, target, name) = (workload.case, running.target(), &self.programs[server].name);
-        flush(folder)?;
+        volumes::flush()?;
         let [warm_up, numbers] = requests(case, round, rounds);
         if case != Work::PutStream.case(1) {
             workload.measure_some(target, warm_up, WARM_UP)?;

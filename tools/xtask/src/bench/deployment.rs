@@ -9,10 +9,11 @@ use serde_json::Value;
 
 use super::Options;
 use super::load::{Target, send_once};
+use super::volumes::Volumes;
 use super::work::{BUCKET, LISTED_BUCKET};
 use crate::chaos::{Ground, sum_of};
 use crate::fleet::{Fleet, Shape};
-use crate::s3::Request;
+use crate::s3::{Payload, Request, sha256_hex};
 use crate::server::{Launch, Layout};
 
 pub(super) const LIMIT: Duration = Duration::from_secs(300);
@@ -41,7 +42,9 @@ pub(super) fn plan(program: &Path, folder: &Path, nodes: usize, layout: Layout) 
         launch.environment.extend(ENVIRONMENT.map(|(name, value)| (name, value.to_owned())));
         // In a container, MinIO needs this variable to identify itself among the loopback nodes.
         launch.environment.push(("_MINIO_SERVER_LOCAL", launch.address.to_string()));
-        if nodes == 1 {
+        if layout.drives == 1 {
+            launch.drives = vec![launch.drive(0).display().to_string()];
+        } else if nodes == 1 {
             launch.drives = vec![format!("{}/d{{1...{}}}", launch.folder.display(), layout.drives)];
         }
     }
@@ -100,7 +103,7 @@ impl Deployment {
     }
 
     /// Replaces drives by files, so that no server can recreate a directory and heal it.
-    pub(super) fn lose_drives(&self, count: usize) -> Result<()> {
+    pub(super) fn lose_drives(&self, count: usize, volumes: &mut Volumes) -> Result<()> {
         if self.is_basalt {
             self.await_metric(UNSETTLED, 0.0)?;
         }
@@ -108,6 +111,7 @@ impl Deployment {
         let mark = server.log_mark();
         let paths: Vec<_> = (0..count).map(|drive| self.fleet.drive(0, drive)).collect();
         for path in &paths {
+            volumes.unmount(path)?;
             fs::rename(path, path.with_extension("away")).context("removing a drive")?;
             fs::write(path, "").context("replacing a drive by a file")?;
         }
@@ -115,6 +119,19 @@ impl Deployment {
         for path in paths.iter().filter(|_| self.is_basalt) {
             server.await_line(mark, &["drive fenced", &path.to_string_lossy()], LIMIT)?;
         }
+        Ok(())
+    }
+
+    /// Marks the bucket of the workloads as training data. Earlier releases have no mark.
+    pub(super) fn mark_training_data(&self) -> Result<()> {
+        let (query, document) = ([("bucket", BUCKET)], br#"{"enabled":true}"#);
+        let hash = sha256_hex(document);
+        let request = Request::new("PUT", "minio", "admin/v3/set-bucket-training").query(&query);
+        let request = Request { payload: Payload::Hashed(document, &hash), ..request };
+        let answer =
+            self.fleet.launches[0].client(LIMIT).call(&request).map_err(std::io::Error::from)?;
+        let text = String::from_utf8_lossy(&answer.body);
+        ensure!([200, 501].contains(&answer.status), "marking the bucket: {text}");
         Ok(())
     }
 

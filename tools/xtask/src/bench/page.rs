@@ -89,5 +89,6 @@ mod tests {
         let flags = " --epoll --sizes --scenarios --healing --reshape --patterns --start --compression \
                      --brokers --catalog --client --space";
         flags.split(' ').for_each(|flag| drop(Page::of(flag).unwrap()));
+        Page::of("--sizes --one-drive").unwrap();
     }
 }

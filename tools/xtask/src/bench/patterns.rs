@@ -26,9 +26,8 @@ use super::load::Target;
 use super::profile::Recording;
 use super::program::{Kind, Program};
 use super::work::{BUCKET, Case, LARGE_BYTES, SMALL_BYTES, Setup, Workload, repeat};
-use super::{MIB, Options, flush, page};
+use super::{MIB, Options, page, volumes};
 use crate::s3::{Client, Request};
-use crate::server::Layout;
 use crate::verdict::Verdict;
 use figures::{Figures, Summary};
 use usage::{Usage, Work};
@@ -53,6 +52,8 @@ pub(super) enum Part {
     Parquet,
     /// Three shuffled epochs over samples of 110 KiB
     Epochs,
+    /// The same in a bucket that is marked as training data
+    Training,
     /// Saving and loading a sharded checkpoint
     Checkpoint,
     /// GET and PUT of 10 MiB, and PUT of 4 KiB
@@ -70,6 +71,7 @@ impl Part {
             Self::Duckdb => ("DuckDB", "query"),
             Self::Parquet => ("Parquet", "operation"),
             Self::Epochs => ("Epochs", "sample"),
+            Self::Training => ("Epochs of training data", "sample"),
             Self::Checkpoint => ("Checkpoint", "MiB"),
             Self::Objects => ("Objects", "request"),
             Self::Copies => ("Copies", "MiB"),
@@ -80,6 +82,9 @@ impl Part {
 
 pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
     let (rounds, window) = schedule(options)?;
+    if options.record {
+        volumes::require()?;
+    }
     if let Some(bytes) = options.memory_limit {
         // A machine that cannot limit memory should fail before the build.
         Cgroup::create(options.cgroup.as_deref(), 0, bytes)?;
@@ -114,7 +119,7 @@ pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
         page::publish(
             options,
             &tables,
-            &format!("Medians of {rounds} turns; memory limit: {limit}."),
+            &format!("Medians of {rounds} turns; {}; memory limit: {limit}.", volumes::method()),
             &programs,
         )?;
     }
@@ -141,8 +146,8 @@ struct Comparison<'a> {
 
 impl<'a> Comparison<'a> {
     fn start(&mut self, part: Part, programs: &'a [Program]) -> Result<()> {
-        let Options { memory_limit, cgroup: parent, drives, .. } = self.options;
-        let layout = drives.unwrap_or(Layout::SIXTEEN);
+        let Options { memory_limit, cgroup: parent, .. } = self.options;
+        let layout = self.options.layout();
         let mut variants = Vec::from_iter(programs.iter().map(|it| (it, &*it.name, Vec::new())));
         if part == Part::Copies {
             variants.insert(1, (&programs[0], "with --no-compat", vec!["--no-compat"]));
@@ -161,6 +166,9 @@ impl<'a> Comparison<'a> {
             if part == Part::Index && memory_limit.is_none() && !running.is_basalt() {
                 println!("{name} is left out: only --memory-limit bounds its cached metadata");
                 continue;
+            }
+            if part == Part::Training {
+                running.mark_training_data()?;
             }
             self.servers.push(Server { name, running, cgroup });
         }
@@ -183,7 +191,9 @@ impl<'a> Comparison<'a> {
             Part::Objects => return self.run_objects(window),
             Part::Parquet => for_each_round(Pattern::Parquet, sized(1280 << 20, 24 << 20)),
             Part::Checkpoint => for_each_round(Pattern::Checkpoint, sized(1 << 30, 32 << 20)),
-            Part::Epochs => (Pattern::Epochs.passes(), of_size(sized(100_000, 100), SAMPLE_BYTES)),
+            Part::Epochs | Part::Training => {
+                (Pattern::Epochs.passes(), of_size(sized(100_000, 100), SAMPLE_BYTES))
+            }
             Part::Index => (&INDEX_PASSES[..], of_size(sized(250_000, 300), INDEX_OBJECT_BYTES)),
         };
         println!("{} objects of {}", shape.objects, size(shape.object_bytes));
@@ -264,7 +274,7 @@ impl<'a> Comparison<'a> {
             for &(index, Server { name, running, .. }) in &order {
                 let is_profiled = self.options.profile && index == 0 && round + 1 == self.rounds;
                 let turn = || {
-                    flush(self.folder)?;
+                    volumes::flush()?;
                     let target = running.target();
                     let mut prepared = prepare(target, round)?;
                     let recording =

@@ -14,6 +14,7 @@ pub(super) enum Kind {
     /// Basalt or MinIO, which have the same command line.
     ErasureCoded,
     SeaweedFs,
+    Garage,
     Nginx,
 }
 
@@ -68,13 +69,15 @@ impl Program {
     /// The name and the first line of the program's version text.
     pub(super) fn version(&self) -> Result<String> {
         let argument = match self.kind {
-            Kind::ErasureCoded => "--version",
+            Kind::ErasureCoded | Kind::Garage => "--version",
             Kind::SeaweedFs => "version",
             Kind::Nginx => "-v",
         };
         let output = Command::new(&self.path).arg(argument).output()?;
         let text = String::from_utf8([output.stdout, output.stderr].concat())?;
-        Ok(format!("{}: `{}`", self.name, text.lines().next().unwrap_or_default()))
+        // Garage appends a long list of its features.
+        let line = text.lines().next().unwrap_or_default();
+        Ok(format!("{}: `{}`", self.name, line.split(" [").next().unwrap_or(line)))
     }
 
     pub(super) fn of(path: PathBuf) -> Self {
@@ -82,6 +85,7 @@ impl Program {
         let (name, kind) = match file.as_str() {
             "minio" => ("MinIO", Kind::ErasureCoded),
             "weed" => ("SeaweedFS", Kind::SeaweedFs),
+            "garage" => ("Garage", Kind::Garage),
             name if name.starts_with("weed") => (name, Kind::SeaweedFs),
             name if name.starts_with("nginx") => (name, Kind::Nginx),
             name => (name, Kind::ErasureCoded),

@@ -6,8 +6,8 @@
 //! sharing is safe. Otherwise safety does not depend on turns.
 
 use std::cell::RefCell;
-use std::collections::HashMap;
-use std::collections::hash_map::Entry;
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
@@ -50,7 +50,7 @@ pub struct Turn<'a> {
 
 /// The keys that this core's sharing writes are committing or waiting for, each with their number.
 #[derive(Default)]
-pub(super) struct SharedWrites(RefCell<HashMap<Key, u32, ahash::RandomState>>);
+pub(super) struct SharedWrites(RefCell<BTreeMap<Key, u32>>);
 
 impl Registers {
     /// Costs nothing until the write has to queue.

@@ -147,14 +147,16 @@ impl Results {
             "A non-root user on {count} connections; {layout}; {schedule}.\n{}",
             caveats.trim_end()
         );
-        (format!("{image}({CHART})\n{}", self.tables()), method)
+        let image = if layout.drives > 1 { format!("{image}({CHART})\n") } else { String::new() };
+        (image + &self.tables(), method)
     }
 
     /// Says how the work of the servers differs.
     fn caveats(&self) -> String {
         let caveats = self.names.iter().map(|name| match name.as_str() {
             "Basalt" => "Basalt reads from its drives, except for small objects that were just written; the others read from the page cache.\n",
-            "SeaweedFS" => "SeaweedFS keeps one copy.\n",
+            "SeaweedFS" => "SeaweedFS keeps one copy, and does not flush it.\n",
+            "Garage" => "Garage keeps one copy, uses LMDB, flushes data and metadata, and does not compress.\n",
             "nginx" => "nginx shows the least possible cost: one worker sends cached files and verifies nothing.\n",
             _ => "",
         });

@@ -15,8 +15,10 @@ use crate::bench::deployment::{self, Deployment, NODES};
 use crate::bench::load::Target;
 use crate::bench::program::{Kind, Program};
 use crate::bench::user;
+use crate::bench::volumes::Volumes;
 use crate::bench::work::{BUCKET, LARGE_BYTES, Links, Setup, Workload};
 use crate::chaos::sum_of;
+use crate::command;
 use crate::s3::{Client, Credentials, Request};
 use crate::server::{Layout, command_within, free_address};
 
@@ -38,13 +40,16 @@ pub(in crate::bench) struct Confinement {
 
 pub(in crate::bench) struct Running {
     server: Server,
+    /// Declared after the server, which has ended when they are unmounted.
+    volumes: Volumes,
     /// The sizes whose objects have been written.
     filled: BTreeSet<u64>,
 }
 
 enum Server {
     ErasureCoded(Deployment),
-    SeaweedFs(Process),
+    /// SeaweedFS or Garage.
+    OneCopy(Process),
     /// The path is the directory of the bucket.
     Nginx(Process, PathBuf),
 }
@@ -59,16 +64,25 @@ impl Running {
     ) -> Result<Self> {
         fs::create_dir_all(folder)?;
         let (path, folder) = (&program.path, &fs::canonicalize(folder)?);
+        let mut volumes = Volumes::default();
+        if program.kind != Kind::ErasureCoded {
+            volumes.mount(folder)?;
+        }
         let server = match program.kind {
-            Kind::ErasureCoded => {
-                Server::ErasureCoded(erasure_coded(program, folder, setup, layout, confinement)?)
-            }
+            Kind::ErasureCoded => Server::ErasureCoded(erasure_coded(
+                program,
+                (folder, &mut volumes),
+                setup,
+                layout,
+                confinement,
+            )?),
             Kind::SeaweedFs => {
-                Server::SeaweedFs(seaweedfs(command_within(&confinement.launcher, path), folder)?)
+                Server::OneCopy(seaweedfs(command_within(&confinement.launcher, path), folder)?)
             }
+            Kind::Garage => Server::OneCopy(garage(path, &confinement.launcher, folder)?),
             Kind::Nginx => Server::Nginx(nginx(path, folder)?, folder.join("files").join(BUCKET)),
         };
-        Ok(Self { server, filled: BTreeSet::new() })
+        Ok(Self { server, volumes, filled: BTreeSet::new() })
     }
 
     /// Writes the objects that the workload reads, and puts the server into the state of its case.
@@ -82,14 +96,14 @@ impl Running {
             Server::ErasureCoded(nodes) if is_missing || case.is_just_written => {
                 workload.fill(&nodes.target)?;
                 if let Setup::Lost(count) = case.setup {
-                    nodes.lose_drives(count)?;
+                    nodes.lose_drives(count, &mut self.volumes)?;
                 }
                 let is_small_in_cluster = case.setup.is_cluster() && case.bytes < LARGE_BYTES;
                 if is_small_in_cluster || (case.scenario.is_none() && !case.is_just_written) {
                     self.restart_if_basalt()?;
                 }
             }
-            Server::SeaweedFs(process) if is_missing => workload.fill(&process.target)?,
+            Server::OneCopy(process) if is_missing => workload.fill(&process.target)?,
             Server::Nginx(_, bucket) if is_missing => {
                 for path in (0..case.keys).map(|number| bucket.join(workload.objects.key(number))) {
                     fs::create_dir_all(path.parent().expect("the file is in the bucket"))?;
@@ -103,6 +117,13 @@ impl Running {
 
     pub(in crate::bench) fn is_basalt(&self) -> bool {
         matches!(self.server, Server::ErasureCoded(Deployment { is_basalt: true, .. }))
+    }
+
+    pub(in crate::bench) fn mark_training_data(&self) -> Result<()> {
+        match &self.server {
+            Server::ErasureCoded(nodes) if nodes.is_basalt => nodes.mark_training_data(),
+            _ => Ok(()),
+        }
     }
 
     /// Basalt reads small objects from memory until a checkpoint, which a stop writes.
@@ -120,7 +141,7 @@ impl Running {
     pub(in crate::bench) fn target(&self) -> &Target {
         match &self.server {
             Server::ErasureCoded(nodes) => &nodes.target,
-            Server::SeaweedFs(process) | Server::Nginx(process, _) => &process.target,
+            Server::OneCopy(process) | Server::Nginx(process, _) => &process.target,
         }
     }
 
@@ -138,7 +159,7 @@ impl Running {
 
 fn erasure_coded(
     program: &Program,
-    folder: &Path,
+    (folder, volumes): (&Path, &mut Volumes),
     setup: Setup,
     layout: Layout,
     Confinement { launcher, budget, flags }: &Confinement,
@@ -146,6 +167,7 @@ fn erasure_coded(
     let count = if setup.is_cluster() { NODES } else { 1 };
     let mut fleet = deployment::plan(&program.path, folder, count, layout)?;
     for launch in &mut fleet.launches {
+        (0..layout.drives / count).try_for_each(|drive| volumes.mount(&launch.drive(drive)))?;
         launch.within.clone_from(launcher);
         launch.flags.clone_from(flags);
         launch
@@ -204,6 +226,42 @@ fn seaweedfs(mut command: Command, folder: &Path) -> Result<Process> {
             .map(drop)
     })?;
     process.target.repeats = SEAWEEDFS_REPEATS;
+    Ok(process)
+}
+
+/// One node that flushes what it acknowledges, as Basalt does.
+fn garage(program: &Path, launcher: &[String], folder: &Path) -> Result<Process> {
+    let (address, rpc, secret) = (free_address()?, free_address()?, "5".repeat(64));
+    let configuration = format!(
+        "metadata_dir = 'meta'\ndata_dir = 'data'\ndb_engine = 'lmdb'\nreplication_factor = 1\n\
+         metadata_fsync = true\ndata_fsync = true\ncompression_level = 'none'\n\
+         rpc_bind_addr = '{rpc}'\nrpc_public_addr = '{rpc}'\nrpc_secret = '{secret}'\n\
+         [s3_api]\napi_bind_addr = '{address}'\ns3_region = 'us-east-1'\n"
+    );
+    fs::write(folder.join("garage.toml"), configuration)?;
+    let run = |arguments: &str| {
+        let mut command = Command::new(program);
+        command.current_dir(folder).args(["-c", "garage.toml"]).args(arguments.split(' '));
+        Ok::<_, anyhow::Error>(String::from_utf8(command::output(&mut command, START_LIMIT)?)?)
+    };
+    // At the default level it logs every request.
+    let launcher = [launcher, &["env".to_owned(), "RUST_LOG=warn".to_owned()]].concat();
+    let mut server = command_within(&launcher, program);
+    server.args(["-c", "garage.toml", "server"]);
+    let mut process =
+        Process::start(server, folder, address, Vec::new(), |_| run("status").map(drop))?;
+    let (node, access) = (run("node id --quiet")?, format!("GK{}", &secret[..24]));
+    let node = node.split('@').next().unwrap_or_default();
+    for step in [
+        format!("layout assign --zone one --capacity 64G {node}"),
+        "layout apply --version 1".to_owned(),
+        format!("key import --yes {access} {secret}"),
+        format!("bucket create {BUCKET}"),
+        format!("bucket allow --read --write --key {access} {BUCKET}"),
+    ] {
+        run(&step)?;
+    }
+    process.target.access.credentials = Credentials { access, secret };
     Ok(process)
 }
 
