@@ -164,14 +164,20 @@ impl Client {
     /// write succeeds (I7).
     async fn ask_write<F: Future<Output = Result<Written, Error>> + 'static>(
         &mut self,
+        put: &Put,
         request: impl FnOnce(SimStore) -> F,
     ) -> (Moment, Answer<Written>) {
         let observer = self.shared.observer.clone();
+        let (bucket, key, is_conditional) =
+            (put.bucket.clone(), put.key.clone(), put.condition != Condition::None);
         self.ask(move |store| {
-            let written = request(store);
+            let written = request(store.clone());
             async move {
-                let written = written.await?;
-                observer.acknowledged(written.version);
+                let written = observer.put((&store, &bucket, &key), written).await?;
+                assert!(
+                    !(is_conditional && written.is_replaced),
+                    "I5: a conditional PUT is replaced"
+                );
                 Ok(written)
             }
         })
@@ -200,7 +206,7 @@ impl Client {
         };
         let shared = self.shared.clone();
         let (start, answer) = self
-            .ask_write(move |store| async move {
+            .ask_write(&put.clone(), move |store| async move {
                 let before = store.stager().compression_counts().input_bytes;
                 let written = store.objects().put(put, &mut sent).await?;
                 let is_compressed = store.stager().compression_counts().input_bytes > before;
@@ -511,7 +517,9 @@ impl Client {
                 condition: Condition::None,
             };
             let (start, answer) = self
-                .ask_write(move |store| async move { store.objects().put(put, &mut sent).await })
+                .ask_write(&put.clone(), move |store| async move {
+                    store.objects().put(put, &mut sent).await
+                })
                 .await;
             match &answer {
                 Answer::Done(Err(Error::Unknown { .. }))

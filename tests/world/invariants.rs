@@ -42,6 +42,10 @@ pub struct InvariantChecker {
     /// Versions that are decided to be lost. None of them was acknowledged.
     pub lost: BTreeSet<VersionId>,
     acknowledged: BTreeSet<VersionId>,
+    /// The keys of `places`, in the order of their decisions.
+    decisions: Vec<OperationId>,
+    /// The operations that were acknowledged as replaced in another's commit.
+    replaced: BTreeSet<OperationId>,
     pub answers: u64,
     /// The keys for which each set was asked to accept a forwarding record.
     forwarded: BTreeSet<(SetIndex, Key)>,
@@ -303,6 +307,33 @@ impl InvariantChecker {
         self.acknowledged.insert(version);
     }
 
+    pub fn decision_count(&self) -> usize {
+        self.decisions.len()
+    }
+
+    /// Checks that a PUT which is acknowledged as replaced has no decided record. Returns the versions
+    /// of its key that were first decided after the first `before` decisions, and are not lost.
+    pub fn replaced(
+        &mut self,
+        version: VersionId,
+        is_key: impl Fn(&Key) -> bool,
+        before: usize,
+    ) -> Vec<VersionId> {
+        let own = self.operations.get(&version).into_iter().flatten().copied();
+        for operation in own.chain([OperationId(version.0)]) {
+            assert!(!self.places.contains_key(&operation), "I5: {version} is replaced and decided");
+            self.replaced.insert(operation);
+        }
+        let (earlier, later) = self.decisions.split_at(before);
+        let is_new = |all: &BTreeSet<OperationId>| !earlier.iter().any(|it| all.contains(it));
+        let version_of =
+            |operation| self.operations.iter().find(|(_, all)| all.contains(operation));
+        let later = later.iter().filter(|operation| is_key(&self.places[*operation].1));
+        let new =
+            later.filter_map(version_of).filter(|(it, all)| is_new(all) && !self.lost.contains(it));
+        new.map(|(version, _)| *version).collect()
+    }
+
     /// Whether a later record of its key has replaced the version, and no version key preserves it.
     pub fn is_overwritten(&self, version: VersionId) -> bool {
         let operations = &self.operations[&version];
@@ -421,6 +452,13 @@ impl InvariantChecker {
             let known = self.decided.get(&original).copied().unwrap_or(operation);
             assert_eq!(known, operation, "I1: {place:?} archives another record");
             return;
+        }
+        assert!(
+            !self.replaced.contains(&operation),
+            "I5: {operation} is replaced, and decided later"
+        );
+        if !self.places.contains_key(&operation) {
+            self.decisions.push(operation);
         }
         let known = self.places.entry(operation).or_insert_with(|| place.clone());
         // The set is not compared: a key that moves to another set keeps its head in the same slot.

@@ -11,7 +11,10 @@ use std::rc::Rc;
 use basalt_engine::record::{Kind, Layout, Record};
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::subset::DriveSet;
-use basalt_engine::units::{DriveId, DriveIndex, OperationId, PayloadId, SetIndex, VersionId};
+use basalt_engine::units::{
+    DriveId, DriveIndex, Key, Keyspace, OperationId, PayloadId, SetIndex, VersionId,
+};
+use basalt_store::{Store, Written};
 
 use super::invariants::{InvariantChecker, Speaker};
 use super::mailbox::SimHost;
@@ -206,14 +209,54 @@ impl Observer {
     /// enough durable shards.
     pub fn acknowledged(&self, version: VersionId) {
         self.judge.borrow_mut().acknowledged(version);
+        let lacking = self.lacking_shards(version);
+        assert!(
+            lacking.is_none(),
+            "I7: version {version} is acknowledged with too few durable shards of {lacking:?}"
+        );
+    }
+
+    /// Runs a PUT on `store`, and checks its result as [`Self::acknowledged`] does. If it has shared
+    /// a commit, that check must hold for an object of its key that was decided while it ran.
+    pub async fn put(
+        &self,
+        (store, bucket, name): (&Store, &str, &[u8]),
+        put: impl Future<Output = basalt_store::Result<Written>>,
+    ) -> basalt_store::Result<Written> {
+        let before = self.judge.borrow().decision_count();
+        let cached = || store.registers().cached_bucket(bucket);
+        let was_versioned = cached().is_some_and(|it| it.keeps_versions);
+        let written = put.await?;
+        let mut version = written.version;
+        if written.is_replaced {
+            assert!(!was_versioned, "I5: version {version} of a versioned key is replaced");
+            let is_key = |key: &Key| {
+                (key.space(), key.name()) == (Keyspace::Objects, name)
+                    && cached().is_none_or(|it| it.incarnation == key.bucket())
+            };
+            let others = self.judge.borrow_mut().replaced(version, is_key, before);
+            let is_object = |other: &VersionId| {
+                let versions = self.versions.borrow();
+                versions
+                    .get(other)
+                    .is_some_and(|all| all.values().any(|it| it.kind() == Kind::Data))
+            };
+            let durable =
+                others.into_iter().filter(is_object).rfind(|it| self.lacking_shards(*it).is_none());
+            version =
+                durable.unwrap_or_else(|| panic!("I5: no durable object has replaced {version}"));
+        }
+        self.acknowledged(version);
+        Ok(written)
+    }
+
+    /// `None` if the version has enough durable shards, or has been overwritten.
+    fn lacking_shards(&self, version: VersionId) -> Option<Vec<Layout>> {
         let versions = self.versions.borrow();
         let records = versions.get(&version).expect("what is acknowledged was proposed");
         let lacks = |record: &Record| record.payloads().find(|layout| !self.is_durable(layout));
         let lacking: Option<Vec<Layout>> = records.values().map(lacks).collect();
-        assert!(
-            lacking.is_none() || self.judge.borrow().is_overwritten(version),
-            "I7: version {version} is acknowledged with too few durable shards of {lacking:?}"
-        );
+        lacking.filter(|_| !self.judge.borrow().is_overwritten(version))
     }
 
     /// Whether the shards that were reported as durable outlast the loss of any drive, and of any

@@ -27,7 +27,7 @@ pub fn run(seed: u64) -> Ran {
         let observer = cluster.shared.observer.clone();
         let overwrite = async move |store: Store, _, unique| {
             let written = put(&store, SHARED_KEY, unique_body(unique, bytes), Condition::None);
-            written.await.map(|written| observer.acknowledged(written.version))
+            observer.put((&store, BUCKET, &{ SHARED_KEY }), written).await.map(drop)
         };
         let alone = time_per_write(cluster, 1, WRITES, overwrite.clone()).await;
         let together = time_per_write(cluster, writers, WRITES, overwrite.clone()).await;

@@ -144,9 +144,10 @@ impl OwnKeys {
     }
 
     async fn put(&self, store: &Store, key: Bytes, body: Bytes) -> Result<()> {
-        let written = put(store, key, body, Condition::None).await?;
-        self.observer.acknowledged(written.version);
-        Ok(())
+        self.observer
+            .put((store, BUCKET, &key), put(store, key.clone(), body, Condition::None))
+            .await
+            .map(drop)
     }
 
     async fn list(&self, store: &Store) -> Result<()> {
