@@ -42,7 +42,7 @@ impl PayloadIo {
     ) {
         if self.has_read_copies()
             && qualifies(layout)
-            && self.healthy_drives(set).contains(first_drive)
+            && self.healthy_drives(set, true).contains(first_drive)
         {
             let data = shards[..layout.data_shards.into()].iter();
             self.offer_copy((set, first_drive), (key, layout), data, OfferReason::Training);

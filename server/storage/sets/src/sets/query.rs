@@ -354,7 +354,7 @@ impl ErasureSets {
         self.drive_states(set).slow
     }
 
-    pub(crate) fn drive_states(&self, set: SetIndex) -> DriveStates {
+    pub fn drive_states(&self, set: SetIndex) -> DriveStates {
         self.state.latencies.with(set, |pace, now| pace.states(now))
     }
 

@@ -6,6 +6,7 @@ use basalt_engine::Error;
 use basalt_engine::read_copy::ReadCopyState;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::Clock;
+use basalt_engine::units::SetIndex;
 use basalt_sets::api::{Body, Deletion};
 use basalt_store::{Span, Store, Training};
 use bytes::Bytes;
@@ -87,6 +88,26 @@ fn a_sample_of_training_data_takes_one_drive_read_after_a_restart_and_four_witho
             assert_eq!(later[later.len() * 9 / 10], (reads, 1), "{first:?}");
         });
     }
+}
+
+#[test]
+fn a_drive_with_slower_writes_than_the_others_still_gets_its_copies_of_training_data() {
+    on_new_set(async |mut set, _| {
+        set.has_read_copies = true;
+        let (store, runtime) = (set.store(), set.runtime.clone());
+        store.buckets().set_training(BUCKET, Some(Training::default())).await.expect("marked");
+        let slower = drive_of(&store, 0);
+        set.inject(async move |index, drive, request| {
+            if index == slower && matches!(request, Request::Accept { .. } | Request::Digest { .. })
+            {
+                runtime.sleep(Duration::from_millis(30)).await;
+            }
+            drive.handle(request).await
+        });
+        let sample = put_samples(&set, &store, 40).await.swap_remove(1);
+        assert!(store.sets().drive_states(SetIndex(0)).lagging.contains(slower));
+        assert_eq!(set.cost(put(&store, "1", &sample)).await.requests("OfferReadCopy"), 1);
+    });
 }
 
 #[test]

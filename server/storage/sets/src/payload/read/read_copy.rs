@@ -117,10 +117,19 @@ impl PayloadIo {
         });
     }
 
-    /// The drives that are worth asking for a copy.
-    pub(in crate::payload) fn healthy_drives(&self, set: SetIndex) -> DriveSet {
+    /// The drives that are worth asking for a copy. Training data counts on its copies, so a drive
+    /// that is backed off only for being slower than the others still qualifies.
+    pub(in crate::payload) fn healthy_drives(
+        &self,
+        set: SetIndex,
+        has_training_data: bool,
+    ) -> DriveSet {
         let sets = self.sets();
-        sets.voting_drives(set) - sets.backed_off(set) - sets.lag(set, Lag::lagging)
+        let avoided = match has_training_data.then(|| sets.drive_states(set)) {
+            Some(states) => states.failed | states.hung,
+            None => sets.backed_off(set),
+        };
+        sets.voting_drives(set) - avoided - sets.lag(set, Lag::lagging)
     }
 
     /// Notes a download whose shards should have been requested with the digests.
@@ -142,7 +151,7 @@ impl PayloadIo {
         let data_shards = drives.saturating_sub(sets.parity(set, StorageClass::Standard));
         if !policy.is_enabled.get()
             || data_shards < READ_COPY_DATA_SHARDS_MIN
-            || !self.healthy_drives(set).contains(drive)
+            || !self.healthy_drives(set, has_training_data).contains(drive)
             || !sets.connected_peers_support(VERSION_READ_COPIES)
         {
             return None;
