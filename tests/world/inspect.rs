@@ -324,12 +324,13 @@ fn is_of_upload(key: &Key) -> bool {
 /// Reports a key that has moved without its payload, or an object with payload on another set. An
 /// upload's payloads move only when it ends.
 fn left_payload(set: SetIndex, key: &Key, digest: &Digest) -> Option<String> {
-    let records = digest.slots.iter().filter_map(|slot| Some((slot, &slot.accepted.as_ref()?.1)));
+    let mut records =
+        digest.slots.iter().filter_map(|slot| Some((slot, &slot.accepted.as_ref()?.1)));
     let is_left = |record: &Record| match record.kind() {
         Kind::Moved => record.payload_count() > 0,
         _ => record.payloads().any(|layout| layout.set != set.0),
     };
-    let (slot, record) = records.filter(|(_, record)| is_left(record)).next_back()?;
+    let (slot, record) = records.rfind(|(_, record)| is_left(record))?;
     let (at, kind, certified) = (slot.slot, record.kind(), slot.certified);
     let message =
         format!("set {} has payload of {key:?}, which has moved: {kind:?} in {at:?}", set.0);
