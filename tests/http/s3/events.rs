@@ -517,3 +517,22 @@ fn cached_rules_are_used_after_one_wait_while_the_drives_hang() {
         assert_eq!(world.runtime.now().since(began) > Duration::from_secs(1), waits);
     }
 }
+
+#[test]
+fn a_put_that_shares_a_commit_has_an_event_with_a_size_although_a_delete_follows() {
+    let world = world();
+    let arrived = hook(&world);
+    assert_eq!(set(&world, &rule(ARN, CREATED)).status, 200);
+    world.delay_requests(Duration::from_millis(20));
+    let mut pipes = Vec::new();
+    for _ in 0..40 {
+        pipes.extend([(); 4].map(|()| world.begin("PUT", "/bucket/a", &[], b"abc")));
+        // A core that has not met the other writers does not queue behind them.
+        pipes.push(world.beside().begin("DELETE", "/bucket/a", &[], b""));
+        world.simulation.run_for(Duration::from_millis(25));
+    }
+    assert!(pipes.into_iter().all(|pipe| world.end(pipe).status < 300));
+    let events = [(); 20].map(|()| arrived()).concat();
+    let sizes = events.iter().map(|event| event["Records"][0]["s3"]["object"]["size"].as_u64());
+    assert_eq!(Vec::from_iter(sizes), [Some(3); 160]);
+}

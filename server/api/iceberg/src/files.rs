@@ -195,9 +195,13 @@ impl Warehouse<'_> {
                 Quota::Waived => objects.put_to_free_space(put, &mut body).await?,
             };
             let subject = (EventKind::Put, self.name(), key.as_bytes());
-            let version = match written.is_replaced {
-                true => Version::named(None),
-                false => Version::written(&written, StorageClass::Standard, metadata),
+            let replacement = match written.is_replaced {
+                true => objects.head(self.name(), &key.to_owned().into(), None).await.ok(),
+                false => None,
+            };
+            let version = match replacement {
+                Some(current) => Version::read(&current),
+                None => Version::written(&written, StorageClass::Standard, metadata),
             };
             self.catalog.events.announce_catalog_file(subject, version).await;
             Ok(written.name)

@@ -194,7 +194,7 @@ impl Notifier {
     }
 
     /// The object that has replaced `written` in the same commit. The write's event describes that
-    /// instead, because it follows the event of that object.
+    /// instead, because it follows the event of that object. `None` also if that is deleted by now.
     pub(crate) async fn replacement(
         &self,
         event_context: &EventContext,
@@ -205,8 +205,7 @@ impl Notifier {
             return None;
         }
         let (objects, key) = (self.store.objects(), bytes::Bytes::copy_from_slice(key));
-        let current = Box::pin(objects.head(bucket, &key, None)).await;
-        Some(current.as_ref().map_or(Version::named(None), Version::read))
+        Box::pin(objects.head(bucket, &key, None)).await.ok().as_ref().map(Version::read)
     }
 
     /// As [`Self::replacement`], for the request's object.
