@@ -3,15 +3,20 @@
 
 use std::time::Duration;
 
+use basalt_engine::level::FeatureLevel;
 use basalt_engine::units::SetIndex;
 use basalt_jobs::Jobs;
 use basalt_store::Training;
+use basalt_world::node::Growth;
 use basalt_world::processes;
-use basalt_world::scripted::{BUCKET, ScriptedCluster};
+use basalt_world::scripted::{BUCKET, ScriptedCluster, Setting, tell};
 
 use crate::small_requests::{SAMPLE_BYTES, download, on_four_by_four};
 
 const SAMPLES: u64 = 40;
+const MINUTE: Duration = Duration::from_secs(60);
+/// This long after a bucket is marked, the next regular pass is several minutes away.
+const QUIET: Duration = Duration::from_mins(13);
 
 async fn put_samples(cluster: &ScriptedCluster) {
     for key in 0..SAMPLES {
@@ -52,6 +57,40 @@ fn existing_objects_get_copies_after_the_mark_is_set() {
         put_samples(cluster).await;
         mark(cluster, None).await;
         cluster.pass(Duration::from_secs(130)).await;
+        assert_eq!(epoch(cluster).await, SAMPLES);
+    });
+}
+
+#[test]
+fn objects_that_were_written_while_the_mark_was_briefly_removed_get_copies() {
+    on_four_by_four(4, async |cluster| {
+        mark(cluster, None).await;
+        cluster.pass(QUIET).await;
+        cluster.store().buckets().set_training(BUCKET, None).await.expect("unmarked");
+        put_samples(cluster).await;
+        mark(cluster, None).await;
+        cluster.pass(MINUTE + MINUTE / 6).await;
+        assert_eq!(epoch(cluster).await, SAMPLES);
+    });
+}
+
+#[test]
+fn objects_that_have_moved_to_another_set_get_copies_there() {
+    let setting = Setting {
+        drives: 6,
+        segments: 1000,
+        growth: Growth { sets: 1, after: Duration::ZERO },
+        first_level: FeatureLevel::NEWEST,
+        ..Setting::default()
+    };
+    tell(1, setting, async |cluster: &ScriptedCluster| {
+        cluster.restart().await;
+        mark(cluster, None).await;
+        put_samples(cluster).await;
+        cluster.pass(QUIET).await;
+        cluster.store().rebalancer().start_decommission(0..1).await.expect("started");
+        cluster.pass(2 * MINUTE).await;
+        assert!(cluster.store().sets().removed().contains(SetIndex(0)));
         assert_eq!(epoch(cluster).await, SAMPLES);
     });
 }

@@ -232,10 +232,13 @@ fn a_bucket_is_marked_as_training_data_and_unmarked() {
         let printed = shell.ok(&format!("basalt training {command} s/samples"));
         assert_eq!(printed.trim(), format!("Bucket `samples` {state}"));
     };
-    says("enable", "is marked as training data");
-    says("enable --data-shards 4", "is marked as training data, with 4 data shards");
+    let caveat = "It gets no read copies, because objects have at most three data shards, so they \
+                  already take few reads";
+    let with_shards = format!("is marked as training data, with 4 data shards. {caveat}");
+    says("enable", &format!("is marked as training data. {caveat}"));
+    says("enable --data-shards 4", &with_shards);
     shell.fails("basalt training enable --data-shards 2 s/samples", 1, "4 to 15");
-    says("info", "is marked as training data, with 4 data shards");
+    says("info", &with_shards);
     says("disable", "is not marked as training data");
     says("info", "is not marked as training data");
 }

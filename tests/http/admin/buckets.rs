@@ -89,7 +89,10 @@ fn the_training_mark_is_kept_beside_other_settings_and_exported() {
     assert_eq!(set(ROOT, "bucket", &on), 200);
     assert_eq!(from.ask("PUT", "/bucket?versioning", &[], VERSIONING).status, 200);
     import(&to, "", &archive::write(export(&from, "")));
-    assert_eq!([mark(&from), mark(&to)], [on.clone(), on]);
+    let reason = "objects have at most three data shards, so they already take few reads";
+    let status = json!({"enabled": true, "dataShards": 4, "inactiveBecause": reason});
+    assert_eq!([mark(&from), mark(&to)], [status.clone(), status.clone()]);
+    assert_eq!(set(ROOT, "bucket", &status), 200);
     assert_eq!((set(ROOT, "bucket", &off), mark(&from)), (200, off));
 }
 

@@ -46,13 +46,14 @@ impl AdminApi {
                 let bucket = self.store.buckets().get(&named.unwrap_or_default()).await?;
                 quota::document(bucket.quota_bytes)
             }
-            Call::Training => training::document(
+            Call::Training => training::status(
                 self.store.buckets().get(&named.unwrap_or_default()).await?.training,
+                &self.store,
             ),
             Call::SetTraining => {
                 let training = training::parse(body)?;
                 self.store.buckets().set_training(&named.unwrap_or_default(), training).await?;
-                Vec::new()
+                training::status(training, &self.store)
             }
             Call::Parts => {
                 let bucket = self.store.buckets().get(&named.unwrap_or_default()).await?;

@@ -55,8 +55,10 @@ impl Call {
     pub fn answers(self) -> BodyFormat {
         match self {
             Self::Export => BodyFormat::Archive,
-            Self::Import | Self::Quota | Self::Parts | Self::Training => BodyFormat::Plain,
-            Self::SetQuota | Self::SetTraining => BodyFormat::Nothing,
+            Self::Import | Self::Quota | Self::Parts | Self::Training | Self::SetTraining => {
+                BodyFormat::Plain
+            }
+            Self::SetQuota => BodyFormat::Nothing,
         }
     }
 }

@@ -1,7 +1,8 @@
 //! The JSON format of a bucket's mark as training data in the admin API.
 
 use basalt_encoding::admin::error::{AdminError, Reason};
-use basalt_store::Training;
+use basalt_engine::read_copy::READ_COPY_DATA_SHARDS_MIN;
+use basalt_store::{StorageClass, Store, Training};
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -10,10 +11,13 @@ struct Document {
     enabled: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     data_shards: Option<u64>,
+    /// Why the mark has no effect. A request may repeat it from a response.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    inactive_because: Option<String>,
 }
 
 pub(crate) fn parse(document: &[u8]) -> Result<Option<Training>, AdminError> {
-    let Document { enabled, data_shards } = serde_json::from_slice(document)
+    let Document { enabled, data_shards, .. } = serde_json::from_slice(document)
         .map_err(|error| AdminError::because(Reason::BodyUnreadable, error))?;
     let Some(chosen) = data_shards else { return Ok(enabled.then(Training::default)) };
     let refused = |what: String| Err(AdminError::because(Reason::InvalidArgument, what));
@@ -26,9 +30,29 @@ pub(crate) fn parse(document: &[u8]) -> Result<Option<Training>, AdminError> {
 }
 
 pub(crate) fn document(training: Option<Training>) -> Vec<u8> {
+    encode(training, None)
+}
+
+/// As [`document`], with the reason if this deployment makes no read copies.
+pub(crate) fn status(training: Option<Training>, store: &Store) -> Vec<u8> {
+    let sets = store.sets();
+    let data_shards = |set| {
+        (sets.drive_count(set) as u8).saturating_sub(sets.parity(set, StorageClass::Standard))
+    };
+    let reason = if sets.indexes().all(|set| data_shards(set) < READ_COPY_DATA_SHARDS_MIN) {
+        Some("objects have at most three data shards, so they already take few reads")
+    } else if !store.payload_io().has_read_copies() {
+        Some("the setting `read_copies enable` is off")
+    } else {
+        None
+    };
+    encode(training, reason.filter(|_| training.is_some()).map(str::to_owned))
+}
+
+fn encode(training: Option<Training>, inactive_because: Option<String>) -> Vec<u8> {
     let data_shards = training.and_then(|it| it.data_shards).map(u64::from);
-    serde_json::to_vec(&Document { enabled: training.is_some(), data_shards })
-        .expect("a flag and a number")
+    serde_json::to_vec(&Document { enabled: training.is_some(), data_shards, inactive_because })
+        .expect("a flag, a number and a text")
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! `training`
 
 use clap::Subcommand;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::error::{Context, Result};
 use crate::remote::admin;
@@ -33,10 +33,11 @@ impl Command {
         let set = |is_enabled: bool, data_shards: Option<u8>| {
             let mark = json!({ "enabled": is_enabled, "dataShards": data_shards });
             let call = admin::call("PUT", "set-bucket-training").query("bucket", name);
-            let sent = remote.send(&call.body(mark.to_string()));
-            sent.map(|_| mark).context(|| format!("cannot change the training mark of `{bucket}`"))
+            remote
+                .json(&call.body(mark.to_string()))
+                .context(|| format!("cannot change the training mark of `{bucket}`"))
         };
-        let mark = match self {
+        let mark: Value = match self {
             Self::Enable { data_shards, .. } => set(true, data_shards)?,
             Self::Disable { .. } => set(false, None)?,
             Self::Info { .. } => remote
@@ -49,9 +50,16 @@ impl Command {
             (true, None) => "is marked as training data".to_owned(),
             (true, Some(count)) => format!("is marked as training data, with {count} data shards"),
         };
+        let reason = mark["inactiveBecause"].as_str();
+        let caveat = reason.map(|reason| format!(". It gets no read copies, because {reason}"));
         session.output.success(
-            json!({ "bucket": name, "enabled": is_enabled, "dataShards": data_shards }),
-            format!("Bucket `{name}` {state}"),
+            json!({
+                "bucket": name,
+                "enabled": is_enabled,
+                "dataShards": data_shards,
+                "inactiveBecause": reason,
+            }),
+            format!("Bucket `{name}` {state}{}", caveat.unwrap_or_default()),
         );
         Ok(())
     }

@@ -1,5 +1,7 @@
-//! Schedules the passes that give the objects of buckets with training data their read copies: after a
-//! bucket is marked, after a restart, and daily. Of several nodes, the set's owner runs them.
+//! Runs the passes that give the objects of buckets with training data their read copies. Of several
+//! nodes, the set's owner runs them.
+
+mod timetable;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,22 +11,20 @@ use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::units::{Incarnation, SetIndex};
 use basalt_jobs::{TrainingCounts, TrainingPass};
 use basalt_sets::register::cluster::Consistency;
-use basalt_store::{Result, Store};
+use basalt_store::{Bucket, Result, Store};
 
 use crate::runner::{Context, Next, Schedule, StepResult, Worker};
+use timetable::{Basis, Timetable};
 
 /// Between two reads of the buckets' marks.
 const INTERVAL: Duration = Duration::from_secs(60);
-const PERIOD: Duration = Duration::from_secs(24 * 3600);
-/// The period after a pass that could not reach a drive or read an object.
-const PERIOD_AFTER_FAILURE: Duration = Duration::from_secs(3600);
 
 pub(super) struct TrainingCopies {
     store: Store,
     set: SetIndex,
-    /// When the next pass over each marked bucket is due.
-    due: BTreeMap<Incarnation, Moment>,
-    in_progress: Option<(Incarnation, TrainingPass)>,
+    timetables: BTreeMap<Incarnation, Timetable>,
+    /// The bucket, its pass, and when that began.
+    in_progress: Option<(Incarnation, TrainingPass, Moment)>,
     /// When the marks were last read.
     checked_at: Moment,
 }
@@ -42,7 +42,7 @@ impl Worker for TrainingCopies {
         if self.in_progress.is_none() || began.since(self.checked_at) >= INTERVAL {
             self.choose_bucket().await?;
         }
-        let Some((bucket, mut pass)) = self.in_progress.take() else {
+        let Some((bucket, mut pass, pass_began)) = self.in_progress.take() else {
             context.reporter().finish_pass();
             return Ok(Next::Interval);
         };
@@ -51,14 +51,16 @@ impl Worker for TrainingCopies {
         context.reporter().add_processed(pass.counts().made - made_before);
         let now = self.store.runtime().now();
         if has_more == Ok(true) {
-            self.in_progress = Some((bucket, pass));
+            self.in_progress = Some((bucket, pass, pass_began));
             // Half of the time is left to clients.
             return Ok(Next::After(now.since(began).min(INTERVAL)));
         }
-        let is_complete = has_more.is_ok() && pass.counts().failed == 0;
-        self.due.insert(bucket, now.plus(if is_complete { PERIOD } else { PERIOD_AFTER_FAILURE }));
+        let timetable = self.timetables.get_mut(&bucket).expect("a pass ends with its timetable");
+        let TrainingCounts { without_room, failed, .. } = pass.counts();
+        timetable.end_pass(pass_began, now, has_more.is_ok() && without_room + failed == 0);
         has_more?;
-        self.log(&pass);
+        let warns = without_room > 0 && timetable.take_warning(now);
+        self.log(&pass, warns);
         Ok(Next::Now)
     }
 
@@ -70,37 +72,58 @@ impl Worker for TrainingCopies {
 
 impl TrainingCopies {
     pub(super) fn new(store: Store, set: SetIndex) -> Self {
-        let (due, in_progress, checked_at) = Default::default();
-        Self { store, set, due, in_progress, checked_at }
+        let (timetables, in_progress, checked_at) = Default::default();
+        Self { store, set, timetables, in_progress, checked_at }
     }
 
-    /// Ends a pass over a bucket that has lost its mark, and begins one that is due.
+    /// Ends a pass over a bucket that has lost its mark or its basis, and begins one that is due.
     async fn choose_bucket(&mut self) -> Result<()> {
-        let (store, set, now) = (&self.store, self.set, self.store.runtime().now());
+        let now = self.store.runtime().now();
         self.checked_at = now;
-        let may_have_copies = store.payload_io().has_read_copies()
-            && !store.sets().removed().contains(set)
-            && store.sets().drive_count(set) > READ_COPY_DATA_SHARDS_MIN.into();
-        let mut marked = match may_have_copies {
-            true => store.registers().read_buckets(Consistency::Acknowledged).await?,
-            false => Vec::new(),
-        };
-        marked.retain(|bucket| bucket.training.is_some());
-        let is_marked = |it: &Incarnation| marked.iter().any(|bucket| bucket.incarnation == *it);
-        self.due.retain(|bucket, _| is_marked(bucket));
-        self.in_progress = self.in_progress.take().filter(|(it, _)| is_marked(it)).or_else(|| {
-            let due_at = |bucket: &Incarnation| self.due.get(bucket).copied().unwrap_or_default();
-            let next = marked.iter().min_by_key(|bucket| due_at(&bucket.incarnation))?;
-            (due_at(&next.incarnation) <= now)
-                .then(|| (next.incarnation, TrainingPass::new(store, set, next)))
+        let marked = self.marked_buckets().await?;
+        self.timetables.retain(|bucket, timetable| {
+            marked.get(bucket).is_some_and(|(_, basis)| timetable.has_basis(basis))
         });
+        self.in_progress.take_if(|(bucket, ..)| !self.timetables.contains_key(bucket));
+        for (bucket, (_, basis)) in &marked {
+            self.timetables.entry(*bucket).or_insert_with(|| Timetable::new(basis.clone()));
+        }
+        let next = self.timetables.iter().min_by_key(|(_, timetable)| timetable.due());
+        if let (None, Some((bucket, timetable))) = (&self.in_progress, next)
+            && timetable.due() <= now
+        {
+            let pass = TrainingPass::new(&self.store, self.set, &marked[bucket].0);
+            self.in_progress = Some((*bucket, pass, now));
+        }
         Ok(())
     }
 
-    fn log(&self, pass: &TrainingPass) {
+    async fn marked_buckets(&self) -> Result<BTreeMap<Incarnation, (Bucket, Basis)>> {
+        let (sets, registers) = (self.store.sets(), self.store.registers());
+        if !self.store.payload_io().has_read_copies()
+            || sets.removed().contains(self.set)
+            || sets.drive_count(self.set) <= READ_COPY_DATA_SHARDS_MIN.into()
+        {
+            return Ok(BTreeMap::new());
+        }
+        let scan = registers.scan_buckets(Consistency::Acknowledged).await?;
+        let mut marked = BTreeMap::new();
+        for (bucket, writer) in scan.buckets.into_iter().zip(scan.writers) {
+            if bucket.training.is_some() {
+                let assignment = registers.assignment().await?;
+                let is_moving = assignment.has_moves_left() && !assignment.is_paused();
+                let assignment = (!is_moving).then_some(assignment.number);
+                let basis = Basis { writer, drives: sets.map(self.set).drives, assignment };
+                marked.insert(bucket.incarnation, (bucket, basis));
+            }
+        }
+        Ok(marked)
+    }
+
+    fn log(&self, pass: &TrainingPass, warns: bool) {
         let TrainingCounts { present, made, without_room, failed } = pass.counts();
         let (set, bucket) = (self.set.0, pass.bucket());
-        if without_room > 0 {
+        if warns {
             tracing::warn!(
                 set,
                 bucket,

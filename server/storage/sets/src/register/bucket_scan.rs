@@ -3,10 +3,10 @@
 //! A record that cannot be decoded may be that of any incarnation. While one exists, nothing counts
 //! as left over from a deleted bucket.
 
-use basalt_engine::units::Incarnation;
+use basalt_engine::units::{Incarnation, OperationId};
 
 use super::Registers;
-use super::bucket_record::{NAME_PREFIX, bucket_key};
+use super::bucket_record::{NAME_PREFIX, bucket_key, writer_of};
 use super::cluster::{Consistency, RecordScan};
 use crate::api::Bucket;
 use crate::error::{Error, Result};
@@ -17,6 +17,8 @@ use crate::warnings::Warning;
 pub struct BucketScan {
     /// Those whose records can be decoded, ordered by name.
     pub buckets: Vec<Bucket>,
+    /// The operation that last wrote the record of each of them.
+    pub writers: Vec<OperationId>,
     /// The names of the others, and the incarnations that their records seem to begin with.
     undecodable: Vec<(String, Option<Incarnation>)>,
 }
@@ -60,6 +62,7 @@ impl Registers {
                 warnings.clear(Warning::KeptData, &subject(&name));
             }
             found.buckets.push(value.bucket(&name));
+            found.writers.push(writer_of(record));
         }
         Ok(found)
     }

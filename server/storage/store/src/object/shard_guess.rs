@@ -35,7 +35,6 @@ struct History {
     score: i8,
     /// Twice the length of recent shards. Memory is admitted for shards of this length.
     shard_bytes_max: u32,
-    has_downloads: bool,
 }
 
 /// One core's history of downloads.
@@ -51,16 +50,17 @@ impl Default for ShardGuesses {
 }
 
 impl ShardGuesses {
-    /// The longest shard to request with the digests; `None` to request none. Training data is
-    /// expected to be small until a download shows otherwise.
+    /// The longest shard to request with the digests; `None` to request none. Only ranges end the
+    /// requests for training data, whose samples often alternate with tiny labels.
     pub(super) fn guess(&self, bucket: Incarnation, has_training_data: bool) -> Option<u32> {
-        let History { score, shard_bytes_max, has_downloads } = self.history(bucket).get();
-        let first = (has_training_data && !has_downloads).then_some(SMALL_SHARD_BYTES_MAX as u32);
-        self.forced.get().or(first).or((score > 0).then_some(shard_bytes_max))
+        let History { score, shard_bytes_max } = self.history(bucket).get();
+        let bytes =
+            if shard_bytes_max > 0 { shard_bytes_max } else { SMALL_SHARD_BYTES_MAX as u32 };
+        self.forced.get().or((score + i8::from(has_training_data) > 0).then_some(bytes))
     }
 
     pub(super) fn note(&self, bucket: Incarnation, used: ShardUse) {
-        let History { score, shard_bytes_max, .. } = self.history(bucket).get();
+        let History { score, shard_bytes_max } = self.history(bucket).get();
         let (score, shard_bytes_max) = match used {
             ShardUse::All { shard_bytes } => (
                 (score + 1).min(SCORE_MAX),
@@ -70,7 +70,7 @@ impl ShardGuesses {
             ShardUse::Wasted => ((score - WASTE_PENALTY).max(SCORE_MIN), shard_bytes_max),
             ShardUse::NoShards => (score - i8::from(score > 0), shard_bytes_max),
         };
-        self.history(bucket).set(History { score, shard_bytes_max, has_downloads: true });
+        self.history(bucket).set(History { score, shard_bytes_max });
     }
 
     pub(super) fn force(&self, shard_bytes_max: u32) {

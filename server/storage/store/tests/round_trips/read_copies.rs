@@ -111,6 +111,23 @@ fn a_drive_with_slower_writes_than_the_others_still_gets_its_copies_of_training_
 }
 
 #[test]
+fn samples_of_training_data_come_from_copies_between_reads_of_tiny_labels() {
+    on_new_set(async |mut set, _| {
+        set.has_read_copies = true;
+        let (store, label) = (set.store(), set.random_body(300));
+        store.buckets().set_training(BUCKET, Some(Training::default())).await.expect("marked");
+        let samples = put_samples(&set, &store, 10).await;
+        put(&store, "label", &label).await;
+        set.runtime.sleep(Duration::from_millis(200)).await;
+        for (key, sample) in samples.iter().enumerate() {
+            get(&store, "label", &label).await;
+            get(&store, &key.to_string(), sample).await;
+        }
+        assert_eq!(hits(&store), 10);
+    });
+}
+
+#[test]
 fn an_overwrite_of_training_data_replaces_its_copy() {
     with_copies(async |set, store, _| {
         store.buckets().set_training(BUCKET, Some(Training::default())).await.expect("marked");

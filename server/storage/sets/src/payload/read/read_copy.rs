@@ -125,10 +125,11 @@ impl PayloadIo {
         has_training_data: bool,
     ) -> DriveSet {
         let sets = self.sets();
-        let avoided = match has_training_data.then(|| sets.drive_states(set)) {
-            Some(states) => states.failed | states.hung,
-            None => sets.backed_off(set),
-        };
+        let mut avoided = sets.backed_off(set);
+        if has_training_data {
+            let states = sets.drive_states(set);
+            avoided = avoided & (states.failed | states.hung);
+        }
         sets.voting_drives(set) - avoided - sets.lag(set, Lag::lagging)
     }
 
