@@ -242,3 +242,15 @@ fn a_bucket_is_marked_as_training_data_and_unmarked() {
     says("disable", "is not marked as training data");
     says("info", "is not marked as training data");
 }
+
+#[test]
+fn the_training_mark_has_an_effect_on_four_data_shards_unless_read_copies_are_off() {
+    let off = ". It gets no read copies, because the setting `read_copies enable` is off";
+    for (setting, caveat) in [("on", ""), ("off", off)] {
+        let shell =
+            Shell::new(None).started(&["d{1...8}"], &[("BASALT_READ_COPIES_ENABLE", setting)]);
+        shell.ok("basalt mb s/samples");
+        let printed = shell.ok("basalt training enable s/samples");
+        assert_eq!(printed.trim(), format!("Bucket `samples` is marked as training data{caveat}"));
+    }
+}

@@ -194,7 +194,7 @@ impl Notifier {
     }
 
     /// The object that has replaced `written` in the same commit. The write's event describes that
-    /// instead, because it follows the event of that object. `None` also if that is deleted by now.
+    /// instead, because it follows the event of that object. `None` also if that cannot be read.
     pub(crate) async fn replacement(
         &self,
         event_context: &EventContext,

@@ -1,8 +1,7 @@
 //! The JSON format of a bucket's mark as training data in the admin API.
 
 use basalt_encoding::admin::error::{AdminError, Reason};
-use basalt_engine::read_copy::READ_COPY_DATA_SHARDS_MIN;
-use basalt_store::{StorageClass, Store, Training};
+use basalt_store::{Store, Training};
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -35,16 +34,12 @@ pub(crate) fn document(training: Option<Training>) -> Vec<u8> {
 
 /// As [`document`], with the reason if this deployment makes no read copies.
 pub(crate) fn status(training: Option<Training>, store: &Store) -> Vec<u8> {
-    let sets = store.sets();
-    let data_shards = |set| {
-        (sets.drive_count(set) as u8).saturating_sub(sets.parity(set, StorageClass::Standard))
-    };
-    let reason = if sets.indexes().all(|set| data_shards(set) < READ_COPY_DATA_SHARDS_MIN) {
-        Some("objects have at most three data shards, so they already take few reads")
-    } else if !store.payload_io().has_read_copies() {
-        Some("the setting `read_copies enable` is off")
-    } else {
-        None
+    let payload_io = store.payload_io();
+    let is_used = store.sets().indexes().any(|set| payload_io.uses_read_copies(set));
+    let reason = match payload_io.has_read_copies() {
+        _ if is_used => None,
+        true => Some("objects have at most three data shards, so they already take few reads"),
+        false => Some("the setting `read_copies enable` is off"),
     };
     encode(training, reason.filter(|_| training.is_some()).map(str::to_owned))
 }

@@ -6,7 +6,6 @@ mod timetable;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use basalt_engine::read_copy::READ_COPY_DATA_SHARDS_MIN;
 use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::units::{Incarnation, SetIndex};
 use basalt_jobs::{TrainingCounts, TrainingPass};
@@ -23,10 +22,16 @@ pub(super) struct TrainingCopies {
     store: Store,
     set: SetIndex,
     timetables: BTreeMap<Incarnation, Timetable>,
-    /// The bucket, its pass, and when that began.
-    in_progress: Option<(Incarnation, TrainingPass, Moment)>,
+    in_progress: Option<RunningPass>,
     /// When the marks were last read.
     checked_at: Moment,
+}
+
+struct RunningPass {
+    bucket: Incarnation,
+    basis: Basis,
+    began: Moment,
+    pass: TrainingPass,
 }
 
 impl Worker for TrainingCopies {
@@ -42,25 +47,28 @@ impl Worker for TrainingCopies {
         if self.in_progress.is_none() || began.since(self.checked_at) >= INTERVAL {
             self.choose_bucket().await?;
         }
-        let Some((bucket, mut pass, pass_began)) = self.in_progress.take() else {
+        let Some(mut running) = self.in_progress.take() else {
             context.reporter().finish_pass();
             return Ok(Next::Interval);
         };
+        let pass = &mut running.pass;
         let made_before = pass.counts().made;
         let has_more = pass.step().await;
         context.reporter().add_processed(pass.counts().made - made_before);
         let now = self.store.runtime().now();
         if has_more == Ok(true) {
-            self.in_progress = Some((bucket, pass, pass_began));
+            self.in_progress = Some(running);
             // Half of the time is left to clients.
             return Ok(Next::After(now.since(began).min(INTERVAL)));
         }
-        let timetable = self.timetables.get_mut(&bucket).expect("a pass ends with its timetable");
-        let TrainingCounts { without_room, failed, .. } = pass.counts();
-        timetable.end_pass(pass_began, now, has_more.is_ok() && without_room + failed == 0);
+        // If the basis has changed during the pass, the next one stays due.
+        let timetable = self.timetables.get_mut(&running.bucket);
+        let warns = timetable.filter(|it| it.has_basis(&running.basis)).is_some_and(|timetable| {
+            timetable.end_pass(running.began, now);
+            running.pass.counts().without_room > 0 && timetable.take_warning(now)
+        });
+        self.log(&running.pass, warns);
         has_more?;
-        let warns = without_room > 0 && timetable.take_warning(now);
-        self.log(&pass, warns);
         Ok(Next::Now)
     }
 
@@ -76,7 +84,7 @@ impl TrainingCopies {
         Self { store, set, timetables, in_progress, checked_at }
     }
 
-    /// Ends a pass over a bucket that has lost its mark or its basis, and begins one that is due.
+    /// Ends a pass over a bucket that has lost its mark, and begins one that is due.
     async fn choose_bucket(&mut self) -> Result<()> {
         let now = self.store.runtime().now();
         self.checked_at = now;
@@ -84,25 +92,25 @@ impl TrainingCopies {
         self.timetables.retain(|bucket, timetable| {
             marked.get(bucket).is_some_and(|(_, basis)| timetable.has_basis(basis))
         });
-        self.in_progress.take_if(|(bucket, ..)| !self.timetables.contains_key(bucket));
+        self.in_progress.take_if(|running| !marked.contains_key(&running.bucket));
         for (bucket, (_, basis)) in &marked {
-            self.timetables.entry(*bucket).or_insert_with(|| Timetable::new(basis.clone()));
+            self.timetables.entry(*bucket).or_insert_with(|| Timetable::new(basis.clone(), now));
         }
         let next = self.timetables.iter().min_by_key(|(_, timetable)| timetable.due());
         if let (None, Some((bucket, timetable))) = (&self.in_progress, next)
             && timetable.due() <= now
         {
-            let pass = TrainingPass::new(&self.store, self.set, &marked[bucket].0);
-            self.in_progress = Some((*bucket, pass, now));
+            let (marked, basis) = &marked[bucket];
+            let pass = TrainingPass::new(&self.store, self.set, marked);
+            self.in_progress =
+                Some(RunningPass { bucket: *bucket, basis: basis.clone(), began: now, pass });
         }
         Ok(())
     }
 
     async fn marked_buckets(&self) -> Result<BTreeMap<Incarnation, (Bucket, Basis)>> {
         let (sets, registers) = (self.store.sets(), self.store.registers());
-        if !self.store.payload_io().has_read_copies()
-            || sets.removed().contains(self.set)
-            || sets.drive_count(self.set) <= READ_COPY_DATA_SHARDS_MIN.into()
+        if !self.store.payload_io().uses_read_copies(self.set) || sets.removed().contains(self.set)
         {
             return Ok(BTreeMap::new());
         }

@@ -40,7 +40,7 @@ impl PayloadIo {
         layout: &Layout,
         shards: &[Bytes],
     ) {
-        if self.has_read_copies()
+        if self.uses_read_copies(set)
             && qualifies(layout)
             && self.healthy_drives(set, true).contains(first_drive)
         {

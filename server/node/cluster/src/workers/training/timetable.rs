@@ -1,7 +1,8 @@
 //! Decides when the next pass over a bucket with training data is due.
 //!
 //! A pass begins at once if copies may have been lost or left out since the last one. Further passes
-//! follow at growing intervals, because a bucket is often filled soon after it is marked.
+//! follow at growing intervals. They find what the basis does not show: copies that a PUT skipped, and
+//! payloads that were rewritten.
 
 use std::time::Duration;
 
@@ -10,10 +11,8 @@ use basalt_engine::request::Member;
 use basalt_engine::seam::Moment;
 use basalt_engine::units::OperationId;
 
-const DAY: Duration = Duration::from_secs(24 * 3600);
-const PAUSES: Backoff = Backoff::new(Duration::from_secs(60), DAY);
-/// The longest pause after a pass that left objects without a copy, unless that pass was long.
-const INCOMPLETE_PAUSE_MAX: Duration = Duration::from_secs(3600);
+const DAY: Duration = Duration::from_hours(24);
+const PAUSES: Backoff = Backoff::new(Duration::from_mins(1), Duration::from_hours(1));
 /// A pause of less than a day is at least this many times as long as the pass before it.
 const PAUSE_FACTOR: u32 = 10;
 
@@ -37,8 +36,8 @@ pub(super) struct Timetable {
 }
 
 impl Timetable {
-    pub(super) fn new(basis: Basis) -> Self {
-        Self { basis, pause: Duration::ZERO, due: Moment::default(), warned_at: None }
+    pub(super) fn new(basis: Basis, now: Moment) -> Self {
+        Self { basis, pause: Duration::ZERO, due: now, warned_at: None }
     }
 
     pub(super) fn has_basis(&self, basis: &Basis) -> bool {
@@ -49,10 +48,9 @@ impl Timetable {
         self.due
     }
 
-    pub(super) fn end_pass(&mut self, began: Moment, now: Moment, is_complete: bool) {
+    pub(super) fn end_pass(&mut self, began: Moment, now: Moment) {
         self.pause = PAUSES.after(self.pause);
-        let pause = if is_complete { self.pause } else { self.pause.min(INCOMPLETE_PAUSE_MAX) };
-        self.due = now.plus(pause.max(now.since(began) * PAUSE_FACTOR).min(DAY));
+        self.due = now.plus(self.pause.max(now.since(began) * PAUSE_FACTOR).min(DAY));
     }
 
     /// Whether to log a lack of room: daily, but not during a move, which reserves the free space.
@@ -71,24 +69,24 @@ mod tests {
     use super::*;
 
     fn timetable(assignment: Option<u32>) -> Timetable {
-        Timetable::new(Basis { writer: OperationId(1), drives: Vec::new(), assignment })
+        let basis = Basis { writer: OperationId(1), drives: Vec::new(), assignment };
+        Timetable::new(basis, Moment::default())
     }
 
     /// The minutes between passes that take `minutes` each.
-    fn pauses(minutes: u64, is_complete: bool) -> [u64; 12] {
+    fn pauses(minutes: u64) -> [u64; 8] {
         let mut timetable = timetable(Some(0));
         std::array::from_fn(|_| {
             let end = timetable.due().plus(Duration::from_mins(minutes));
-            timetable.end_pass(timetable.due(), end, is_complete);
+            timetable.end_pass(timetable.due(), end);
             timetable.due().since(end).as_secs() / 60
         })
     }
 
     #[test]
-    fn pauses_grow_to_a_day_or_to_an_hour_while_copies_are_missing() {
-        assert_eq!(pauses(0, true), [1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1024, 1440]);
-        assert_eq!(pauses(0, false), [1, 2, 4, 8, 16, 32, 60, 60, 60, 60, 60, 60]);
-        assert_eq!((pauses(30, false), pauses(300, false)), ([300; 12], [1440; 12]));
+    fn pauses_grow_to_an_hour_and_are_longer_after_long_passes() {
+        assert_eq!(pauses(0), [1, 2, 4, 8, 16, 32, 60, 60]);
+        assert_eq!((pauses(30), pauses(300)), ([300; 8], [1440; 8]));
     }
 
     #[test]

@@ -95,6 +95,16 @@ impl PayloadIo {
         self.state.read_copies.is_enabled.get()
     }
 
+    /// Whether GETs ask this set for copies: they are on, and its standard class has enough data shards.
+    pub fn uses_read_copies(&self, set: SetIndex) -> bool {
+        self.has_read_copies() && self.standard_data_shards(set) >= READ_COPY_DATA_SHARDS_MIN
+    }
+
+    fn standard_data_shards(&self, set: SetIndex) -> u8 {
+        let drives = self.sets().quorums(set).drives as u8;
+        drives.saturating_sub(self.sets().parity(set, StorageClass::Standard))
+    }
+
     /// Sends the payload that consists of `pieces` to a drive in the background, if memory is spare.
     pub(in crate::payload) fn offer_copy<'a>(
         &self,
@@ -148,15 +158,13 @@ impl PayloadIo {
         has_training_data: bool,
     ) -> Option<Box<ReadCopyRequest>> {
         let (sets, policy) = (self.sets(), &self.state.read_copies);
-        let drives = sets.quorums(set).drives as u8;
-        let data_shards = drives.saturating_sub(sets.parity(set, StorageClass::Standard));
-        if !policy.is_enabled.get()
-            || data_shards < READ_COPY_DATA_SHARDS_MIN
+        if !self.uses_read_copies(set)
             || !self.healthy_drives(set, has_training_data).contains(drive)
             || !sets.connected_peers_support(VERSION_READ_COPIES)
         {
             return None;
         }
+        let data_shards = self.standard_data_shards(set);
         let bytes = (u64::from(shard_bytes_max) * u64::from(data_shards)).min(READ_COPY_BYTES_MAX);
         let expects_copy = policy.expects_copy(key.bucket(), has_training_data);
         let room = expects_copy.then(|| self.read_budget().try_admit_spare(bytes)).flatten();
