@@ -28,7 +28,7 @@ jobs:
       - uses: actions/checkout@v5
         with: {persist-credentials: false}
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: tools/xtask/install.sh --packages binutils crun mmdebstrap npm podman rpm
+      - run: tools/xtask/install.sh --packages binutils crun mmdebstrap npm podman rpm xz-utils
       - run: cargo xtask release "$GITHUB_REF_NAME"
       - uses: actions/upload-artifact@v4
         with:

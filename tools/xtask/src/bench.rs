@@ -24,6 +24,7 @@ mod space;
 mod start;
 mod table;
 mod user;
+mod usual_load;
 mod volumes;
 mod work;
 
@@ -37,6 +38,7 @@ use clap::{ArgGroup, Args};
 use crate::command;
 use crate::server::{self, Layout};
 use crate::verdict::Verdict;
+pub(crate) use usual_load::run as run_usual_load;
 use work::Work;
 
 const MIB: f64 = (1 << 20) as f64;

@@ -6,6 +6,8 @@
 
 mod dependencies;
 mod formats;
+mod pgo;
+mod program;
 pub(crate) mod release;
 mod tree;
 mod trial;
@@ -21,6 +23,7 @@ use clap::Args;
 use crate::verdict::Verdict;
 use crate::{command, server};
 use dependencies::Dependencies;
+use pgo::Outdated;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const CHECKSUMS: &str = "SHA256SUMS";
@@ -34,6 +37,9 @@ pub(crate) struct Options {
     /// Pack twice and compare; as root, also install and use the packages in a new Debian
     #[arg(long)]
     test: bool,
+    /// Instead of packing, record a new profile for profile-guided optimisation in tools/package
+    #[arg(long, conflicts_with_all = ["server", "test"])]
+    record_profile: bool,
 }
 
 /// What packages are made of.
@@ -45,7 +51,11 @@ struct Release {
 }
 
 pub(crate) fn run(options: &Options) -> Result<Verdict> {
-    let (release, folder) = (make(options.server.as_deref())?, folder());
+    if options.record_profile {
+        pgo::record(&date()?)?;
+        return Ok(Verdict::of(true));
+    }
+    let (release, folder) = (make(options.server.as_deref(), Outdated::Warn)?, folder());
     let checksums = write_checksums(&folder)?;
     println!("{}:\n{checksums}", folder.display());
     let mut verdict = Verdict::of(true);
@@ -61,16 +71,19 @@ fn folder() -> PathBuf {
     command::target().join("package")
 }
 
+/// The time of the commit, in seconds since 1970.
+fn date() -> Result<String> {
+    std::env::var("SOURCE_DATE_EPOCH").or_else(|_| said(git().args(["log", "-1", "--format=%ct"])))
+}
+
 /// Replaces the contents of [`folder`].
-fn make(server: Option<&Path>) -> Result<Release> {
+fn make(server: Option<&Path>, outdated: Outdated) -> Result<Release> {
     if let Some(hindrance) = hindrance() {
         anyhow::bail!(hindrance);
     }
-    let date = match std::env::var("SOURCE_DATE_EPOCH") {
-        Ok(date) => date,
-        Err(_) => said(git().args(["log", "-1", "--format=%ct"]))?,
-    };
-    let program = if server.is_some() { server::program(server)? } else { build(&date)? };
+    let date = date()?;
+    let program =
+        if server.is_some() { server::program(server)? } else { pgo::build(&date, outdated)? };
     let (release, folder) =
         (Release { program, date, dependencies: Dependencies::find()? }, folder());
     if folder.exists() {
@@ -83,36 +96,23 @@ fn make(server: Option<&Path>) -> Result<Release> {
 
 /// Why nothing can be packed here.
 pub(crate) fn hindrance() -> Option<String> {
-    lacking(&[("dpkg-deb", "dpkg"), ("rpmbuild", "rpm"), ("objcopy", "binutils"), ("npm", "npm")])
-        .or_else(|| {
-            let error = said(git().args(["rev-parse", "HEAD"])).err()?;
-            Some(format!("Packages are made of a checkout of git: {error}"))
-        })
+    let programs = [
+        ("dpkg-deb", "dpkg"),
+        ("rpmbuild", "rpm"),
+        ("objcopy", "binutils"),
+        ("npm", "npm"),
+        ("xz", "xz-utils"),
+    ];
+    lacking(&programs).or_else(|| {
+        let error = said(git().args(["rev-parse", "HEAD"])).err()?;
+        Some(format!("Packages are made of a checkout of git: {error}"))
+    })
 }
 
 /// Of programs, each with Debian's package of it.
 pub(crate) fn lacking(programs: &[(&str, &str)]) -> Option<String> {
     let (program, package) = programs.iter().find(|of| command::find_program(of.0).is_none())?;
     Some(format!("There is no {program}: install the package {package}"))
-}
-
-/// Apart from other builds: their programs hold the paths of their sources, and the allocator the time.
-fn build(date: &str) -> Result<PathBuf> {
-    let home = std::env::var_os("CARGO_HOME").map(PathBuf::from);
-    let home = home.or_else(|| Some(std::env::home_dir()?.join(".cargo")));
-    let places = [(home.context("cargo's home")?, "/cargo"), (command::repository(), "/basalt")];
-    let flags = |flag| places.each_ref().map(|(of, to)| format!("{flag}={}={to}", of.display()));
-    let folder = command::target().join("package-build");
-    let mut build = command::cargo();
-    build.args(["build", "--release", "--locked", "--package", "basalt-server", "--target-dir"]);
-    build
-        .arg(&folder)
-        .env("SOURCE_DATE_EPOCH", date)
-        .env("CARGO_PROFILE_RELEASE_DEBUG", "line-tables-only");
-    build.env("CARGO_ENCODED_RUSTFLAGS", flags("--remap-path-prefix").join("\x1f"));
-    build.env("CFLAGS", flags("-ffile-prefix-map").join(" "));
-    ensure!(build.status().context("starting cargo")?.success(), "the server was not built");
-    Ok(folder.join("release/basalt"))
 }
 
 /// Fills an empty folder.

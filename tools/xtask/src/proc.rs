@@ -93,7 +93,10 @@ pub(crate) fn machine() -> String {
     let model = model.map_or("unknown processor", |(_, name)| name.trim());
     let cores = std::thread::available_parallelism().map_or(0, usize::from);
     let kernel = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
-    format!("{model}, {cores} cores, Linux {}", kernel.trim())
+    // Virtual machines give processors of different generations the same name.
+    let is_older = cfg!(target_arch = "x86_64") && !cpuinfo.contains(" vaes");
+    let age = if is_older { " without VAES" } else { "" };
+    format!("{model}{age}, {cores} cores, Linux {}", kernel.trim())
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use crate::command;
 
-const BUILD_LIMIT: Duration = Duration::from_secs(60 * 60);
+const BUILD_LIMIT: Duration = Duration::from_hours(3);
 /// Has glibc keep freed memory. Tests on simulated drives otherwise spend up to half their time in page faults.
 pub(crate) const KEEP_FREED_MEMORY: (&str, &str) = (
     "GLIBC_TUNABLES",

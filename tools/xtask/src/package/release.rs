@@ -9,7 +9,7 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 
-use super::{CHECKSUMS, VERSION, files, git, lacking, said, write_checksums};
+use super::{CHECKSUMS, Outdated, VERSION, files, git, lacking, said, write_checksums};
 use crate::command;
 use crate::verdict::Verdict;
 
@@ -39,7 +39,7 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
         }
         let changes = said(git().args(["status", "--porcelain", "--untracked-files=no"]))?;
         ensure!(changes.is_empty(), "commit or undo these changes first:\n{changes}");
-        let release = super::make(options.server.as_deref())?;
+        let release = super::make(options.server.as_deref(), Outdated::Fail)?;
         archive_chart(&release.date, &folder)?;
         save_images(&release.date, &folder)?;
     } else {

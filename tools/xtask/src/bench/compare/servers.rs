@@ -138,6 +138,14 @@ impl Running {
         }
     }
 
+    /// Has the nodes of Basalt or MinIO shut down, whereas dropping them kills them.
+    pub(in crate::bench) fn stop(mut self) -> Result<()> {
+        match &mut self.server {
+            Server::ErasureCoded(nodes) => nodes.fleet.stop(nodes.fleet.nodes()),
+            _ => Ok(()),
+        }
+    }
+
     pub(in crate::bench) fn target(&self) -> &Target {
         match &self.server {
             Server::ErasureCoded(nodes) => &nodes.target,
