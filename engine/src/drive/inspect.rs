@@ -15,7 +15,7 @@ use crate::journal::Boundary;
 use crate::journal::replay::replay;
 use crate::request::Digest;
 use crate::seam::Storage;
-use crate::superblock::{COPIES, Copies, Superblock};
+use crate::superblock::{Copies, Superblock};
 use crate::tree::scan::{Scan, Step};
 use crate::tree::{Row, Table};
 use crate::units::{BlockCount, BlockIndex, Key, PayloadId};
@@ -76,7 +76,7 @@ impl<'a, S: Storage> Inspection<'a, S> {
         let Some(superblock) = copies.chosen().cloned() else {
             return Err(match copies.is_blank() {
                 true => Error::Unavailable { reason: "it is not formatted" },
-                false => Error::Corrupt { what: "superblock", at: COPIES[0] },
+                false => copies.fault(),
             });
         };
         let loaded = LoadedDrive::read(storage, superblock, MEMORY_BYTES, nobody).await?;

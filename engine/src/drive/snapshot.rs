@@ -283,8 +283,8 @@ async fn read_head(
     end: Boundary,
     length: BlockCount,
 ) -> Result<BTreeMap<BlockIndex, Buffer>> {
-    let stored = Copies::read_first_four(storage).await?.chosen().cloned();
-    let mut superblock = stored.ok_or(Error::Corrupt { what: "superblock", at: BlockIndex(0) })?;
+    let copies = Copies::read_first_four(storage).await?;
+    let mut superblock = copies.chosen().cloned().ok_or_else(|| copies.fault())?;
     superblock.files.length = length;
     // The checkpoint may be of an orderly stop, but a server should check the copy all the same.
     superblock.files.was_closed = false;

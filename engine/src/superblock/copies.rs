@@ -34,6 +34,7 @@ pub struct Copies {
     pub copies: [Option<Superblock>; 4],
     /// Whether a block holds anything at all.
     written: [bool; 4],
+    read_error: Option<Error>,
     /// Empty unless the first MiB has no valid pair.
     far: FarSearch,
 }
@@ -77,7 +78,7 @@ impl Copies {
     /// As [`Self::read`], for an open drive, which must notice that its first MiB was overwritten.
     pub(crate) async fn read_first_four<S: Storage>(storage: &S) -> Result<Self> {
         let mut copies = [None, None, None, None];
-        let mut written = [false; 4];
+        let (mut written, mut read_error) = ([false; 4], None);
         let end = BlockIndex(storage.geometry().length.0);
         // Concurrently, because the liveness check would take four delays in a row for one long silence.
         let reads =
@@ -89,9 +90,12 @@ impl Copies {
         for (copy, (buffer, result)) in join_all(reads).await {
             refuse_later_format(&buffer)?;
             written[copy] = result.is_err() || !is_zero(&buffer);
-            copies[copy] = result.ok().and_then(|()| Superblock::decode(&buffer, copy));
+            match result {
+                Ok(()) => copies[copy] = Superblock::decode(&buffer, copy),
+                Err(error) => read_error = read_error.or(Some(error)),
+            }
         }
-        Ok(Self { copies, written, far: FarSearch::default() })
+        Ok(Self { copies, written, read_error, far: FarSearch::default() })
     }
 
     /// The copies in the blocks before [`REGION_END`], for a caller that only wants to know which drive this is.
@@ -102,6 +106,7 @@ impl Copies {
         Self {
             copies: std::array::from_fn(|copy| Superblock::decode(block(copy), copy)),
             written: std::array::from_fn(|copy| !is_zero(block(copy))),
+            read_error: None,
             far: FarSearch::default(),
         }
     }
@@ -114,6 +119,16 @@ impl Copies {
             others.all(|other| other.salt == far.salt && other.sequence <= far.sequence + 1)
         };
         self.pair().or_else(|| self.far.copy().filter(is_current))
+    }
+
+    /// The first error of reading a copy in the first MiB.
+    pub fn read_error(&self) -> Option<&Error> {
+        self.read_error.as_ref()
+    }
+
+    /// The error for copies that cannot be used. A copy that could not be read may be intact.
+    pub(crate) fn fault(&self) -> Error {
+        self.read_error.clone().unwrap_or(Error::Corrupt { what: "superblock", at: COPIES[0] })
     }
 
     fn pair(&self) -> Option<&Superblock> {
@@ -238,14 +253,14 @@ pub async fn open<S: Storage>(storage: &S) -> Result<Option<Superblock>> {
                 tracing::error!(
                     set = chosen.set.0,
                     position = chosen.position,
-                    "the drive's first MiB was overwritten, and its superblock was restored from the far copy. \
-                     Check its file system and device"
+                    "the drive's first MiB was overwritten or unreadable, and its superblock was restored from \
+                     the far copy. Check its file system and device"
                 );
             }
             Ok(Some(chosen.clone()))
         }
         None if copies.is_blank() => Ok(None),
-        None => Err(Error::Corrupt { what: "superblock", at: COPIES[0] }),
+        None => Err(copies.fault()),
     }
 }
 
@@ -257,7 +272,7 @@ mod tests {
     fn copies(contents: [Option<u64>; 4]) -> Copies {
         let written = contents.map(|sequence| sequence.is_some());
         let copies = contents.map(|sequence| sequence.map(sample));
-        Copies { copies, written, far: FarSearch::default() }
+        Copies { copies, written, read_error: None, far: FarSearch::default() }
     }
 
     fn with_far(contents: [Option<u64>; 4], candidates: &[Superblock]) -> Copies {

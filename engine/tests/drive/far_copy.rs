@@ -80,6 +80,19 @@ fn a_drive_without_any_superblock_is_not_blank() {
     });
 }
 
+#[test]
+fn a_drive_whose_superblocks_cannot_be_read_reports_the_read_error() {
+    let disk = filled(KEYS);
+    let segments_start = inspect(&disk, async |drive| drive.superblock().regions.segments_start);
+    disk.make_unreadable(0..segments_start.0);
+    in_world(&disk, 1, |storage, runtime| async move {
+        let copies = Copies::read(&storage).await.expect("no copy has a later format");
+        assert!(copies.read_error().is_some() && !copies.is_blank());
+        let opened = Drive::open(runtime, storage).await.map(drop);
+        assert!(matches!(opened, Err(Error::Io { operation: "read", .. })), "{opened:?}");
+    });
+}
+
 /// The journal of an earlier release may be anywhere in its ring, also in the block of the far copy.
 #[test]
 fn a_drive_of_an_earlier_release_gets_the_far_copy() {

@@ -124,6 +124,10 @@ impl LocalDriveLocation {
         };
         match copies.chosen() {
             Some(superblock) => LocationContents::Ours(Identity::of(superblock)),
+            None if let Some(error) = copies.read_error() => LocationContents::Unusable(format!(
+                "its superblock cannot be read: {error}. Check the device and the kernel's log. If the \
+                 device has failed, replace it (docs/runbooks/replace-a-drive.md)"
+            )),
             None if is_device => match self.ask_device(Device::check_unused).await {
                 Ok(()) if copies.is_blank() => LocationContents::Blank,
                 _ => LocationContents::Unusable(format!(
