@@ -196,13 +196,13 @@ impl Warehouse<'_> {
             };
             let subject = (EventKind::Put, self.name(), key.as_bytes());
             let replacement = match written.is_replaced {
-                true => objects.head(self.name(), &key.to_owned().into(), None).await.ok(),
+                true => Some(objects.head(self.name(), &key.to_owned().into(), None).await),
                 false => None,
             };
-            let version = match replacement {
-                Some(current) => Version::read(&current),
-                None => Version::written(&written, StorageClass::Standard, metadata),
-            };
+            let version = replacement
+                .as_ref()
+                .and_then(Version::of_replacement)
+                .unwrap_or_else(|| Version::written(&written, StorageClass::Standard, metadata));
             self.catalog.events.announce_catalog_file(subject, version).await;
             Ok(written.name)
         })

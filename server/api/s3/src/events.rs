@@ -193,8 +193,7 @@ impl Notifier {
         }
     }
 
-    /// The object that has replaced `written` in the same commit. The write's event describes that
-    /// instead, because it follows the event of that object. `None` also if that cannot be read.
+    /// What the event of `written` describes instead of it: see [`Version::of_replacement`].
     pub(crate) async fn replacement(
         &self,
         event_context: &EventContext,
@@ -205,7 +204,7 @@ impl Notifier {
             return None;
         }
         let (objects, key) = (self.store.objects(), bytes::Bytes::copy_from_slice(key));
-        Box::pin(objects.head(bucket, &key, None)).await.ok().as_ref().map(Version::read)
+        Version::of_replacement(&Box::pin(objects.head(bucket, &key, None)).await)
     }
 
     /// As [`Self::replacement`], for the request's object.

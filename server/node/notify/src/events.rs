@@ -17,7 +17,9 @@ use basalt_encoding::date::precise;
 use basalt_encoding::percent::encoded;
 use basalt_engine::record::Etag;
 use basalt_engine::units::DeploymentId;
-use basalt_store::{Deleted, Deletion, Metadata, ObjectInfo, StorageClass, VersionName, Written};
+use basalt_store::{
+    Deleted, Deletion, Error, Metadata, ObjectInfo, StorageClass, VersionName, Written,
+};
 use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -87,6 +89,17 @@ impl Version {
         let (class, metadata) = (info.class, info.metadata.clone());
         let content = Content { size: info.size, etag: info.etag, class, metadata };
         Self { name: info.version, content: Some(content) }
+    }
+
+    /// The object that has replaced a write in the same commit, from a read of the key after that
+    /// commit. The write's event describes that object, because it follows that object's event.
+    /// `None` if the key has been deleted since. After a failed read, the event has only the key.
+    pub fn of_replacement(current: &basalt_store::Result<ObjectInfo>) -> Option<Self> {
+        match current {
+            Ok(info) => Some(Self::read(info)),
+            Err(Error::NoSuchKey | Error::Deleted { .. }) => None,
+            Err(_) => Some(Self::named(None)),
+        }
     }
 }
 
@@ -225,5 +238,17 @@ pub fn parse_arn(arn: &str) -> Option<(&str, String)> {
     match rest.split_once(':')? {
         (region, "_") => Some((region, (*subsystem).to_owned())),
         (region, id) => Some((region, format!("{subsystem}:{id}"))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replaced_write_describes_itself_only_if_its_key_is_known_to_be_deleted() {
+        assert!(Version::of_replacement(&Err(Error::NoSuchKey)).is_none());
+        let unknown = Version::of_replacement(&Err(Error::Busy));
+        assert!(unknown.is_some_and(|version| version.content.is_none()));
     }
 }
