@@ -75,6 +75,21 @@ fn objects_that_were_written_while_the_mark_was_briefly_removed_get_copies() {
 }
 
 #[test]
+fn replaced_drives_get_their_copies_again() {
+    on_four_by_four(5, async |cluster| {
+        mark(cluster, None).await;
+        put_samples(cluster).await;
+        cluster.pass(QUIET).await;
+        cluster.machine.places_of(2).for_each(|place| {
+            place.exchange();
+            place.plug_in();
+        });
+        cluster.pass(4 * MINUTE).await;
+        assert_eq!(epoch(cluster).await, SAMPLES);
+    });
+}
+
+#[test]
 fn objects_that_have_moved_to_another_set_get_copies_there() {
     let setting = Setting {
         drives: 6,
