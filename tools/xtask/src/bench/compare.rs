@@ -23,7 +23,7 @@ use basalt_bench::probe::drive::keep_busy;
 use super::load::{Target, alongside};
 use super::profile::Recording;
 use super::program::{Kind, Program};
-use super::work::{Case, Setup, Verb, Work, Workload};
+use super::work::{Case, DELETED_AT_ONCE, Setup, Verb, Work, Workload};
 use super::{Options, page, volumes};
 use crate::chaos::{BandwidthLimit, run_apart};
 use crate::command;
@@ -31,12 +31,14 @@ use crate::verdict::Verdict;
 use results::{Results, Turn};
 use servers::{Confinement, Running};
 
-/// The rows of the default comparison.
-const CLUSTER_GROUPS: [&[Work]; 5] = [
+/// The rows of the default comparison, unless they are [`ON_REQUEST`].
+const CLUSTER_GROUPS: [&[Work]; 7] = [
     &[Work::NodesGet, Work::NodesRange, Work::NodesSample, Work::NodesGetSmall],
     &[Work::NodesPut],
     &[Work::NodesPutSigned],
     &[Work::NodesPutSmall],
+    &[Work::NodesOverwrite],
+    &[Work::NodesDelete],
     &[Work::BusyFooter, Work::BusySample],
 ];
 /// The scenarios in the order of the tables. Degraded erasure sets take turns with a healthy one.
@@ -47,11 +49,13 @@ const GROUPS: [&[Work]; 9] = [
     &[Work::PutLargeSigned],
     &[Work::PutStream],
     &[Work::GetStream],
-    &ON_REQUEST,
+    &[Work::PutMedium, Work::GetMedium],
     &[Work::PutSmall],
     &[Work::GetSmall, Work::Head, Work::List],
 ];
-const ON_REQUEST: [Work; 2] = [Work::PutMedium, Work::GetMedium];
+/// They run only if `--work` names them.
+const ON_REQUEST: [Work; 4] =
+    [Work::PutMedium, Work::GetMedium, Work::NodesOverwrite, Work::NodesDelete];
 /// Shorter turns overstate the cost of MinIO's small PUTs.
 const WINDOW: Duration = Duration::from_secs(6);
 const SMOKE_WINDOW: Duration = Duration::from_millis(1500);
@@ -235,10 +239,12 @@ impl Comparison<'_> {
 
 /// The numbers of the requests that the warm-up and the measurement of a round may send.
 fn requests(case: Case, round: u32, rounds: u32) -> [Range<u64>; 2] {
-    if case.verb != Verb::GetOnce {
-        return [0..u64::MAX, 0..u64::MAX];
-    }
-    let share = case.keys / u64::from(rounds);
+    let all = match case.verb {
+        Verb::GetOnce => case.keys,
+        Verb::Delete => case.keys / DELETED_AT_ONCE,
+        _ => return [0..u64::MAX, 0..u64::MAX],
+    };
+    let share = all / u64::from(rounds);
     let end = u64::from(round) * share;
     let measured = end - share * 9 / 10;
     [end - share..measured, measured..end]

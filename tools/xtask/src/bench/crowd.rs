@@ -11,13 +11,10 @@ use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use anyhow::{Context, Result, ensure};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD as BASE64;
-use sha2::{Digest, Sha256};
 
 use super::deployment::{Deployment, metrics, plan};
 use super::load::Measured;
-use super::work::BUCKET;
+use super::work::{BUCKET, DELETED_AT_ONCE, with_deletion};
 use crate::chaos::{remove, sum_of};
 use crate::s3::{Client, Request, text_of};
 use crate::server::Layout;
@@ -25,7 +22,6 @@ use crate::{proc, random};
 
 pub(super) const CONNECTIONS: usize = 128;
 const DELETERS: usize = 4;
-const DELETED_AT_ONCE: usize = 1000;
 const START_LIMIT: Duration = Duration::from_secs(1800);
 const HEAL_LIMIT: Duration = Duration::from_secs(6 * 3600);
 const PROGRESS_EVERY: Duration = Duration::from_secs(15);
@@ -232,15 +228,10 @@ impl Crowd {
     pub(super) fn delete(&self, count: u64) -> Result<Measured> {
         let mut numbers = Vec::from_iter(0..count);
         numbers.sort_by_cached_key(|number| random::mix(number + 1));
-        let batches = Vec::from_iter(numbers.chunks(DELETED_AT_ONCE));
+        let batches = Vec::from_iter(numbers.chunks(DELETED_AT_ONCE as usize));
         self.load(0..batches.len() as u64, DELETERS, |client, batch| {
-            let object = |number: &u64| format!("<Object><Key>{}</Key></Object>", name(*number));
-            let objects: String = batches[batch as usize].iter().map(object).collect();
-            let document = format!("<Delete><Quiet>true</Quiet>{objects}</Delete>");
-            let checksum = BASE64.encode(Sha256::digest(&document));
-            let headers = [("x-amz-checksum-sha256", checksum.as_str())];
-            let request = Request::new("POST", BUCKET, "").query(&[("delete", "")]);
-            let answer = self.ask(client, &request.headers(&headers).body(document.as_bytes()))?;
+            let keys = batches[batch as usize].iter().copied().map(name);
+            let answer = with_deletion(keys, |request| self.ask(client, request))?;
             for code in text_of(&answer.unwrap_or_default(), "Code") {
                 self.note(format!("a key of DeleteObjects: {code}"));
             }

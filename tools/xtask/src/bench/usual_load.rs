@@ -6,20 +6,14 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD as BASE64;
-use sha2::{Digest, Sha256};
 
 use super::compare::servers::{Confinement, Running};
-use super::load::{Target, send_once};
 use super::program::Program;
-use super::work::{BUCKET, CONNECTIONS, Links, Setup, Work, Workload};
+use super::work::{CONNECTIONS, DELETED_AT_ONCE, Links, Setup, Verb, Work, Workload};
 use crate::command;
-use crate::s3::Request;
 use crate::server::Layout;
 
 const WINDOW: Duration = Duration::from_secs(4);
-const DELETED_AT_ONCE: u64 = 1000;
 /// `Head` writes the small objects, and `NodesSample` restarts the nodes, which then read from their drives.
 const ON_CLUSTER: &[Work] = &[
     Work::NodesGet,
@@ -61,24 +55,13 @@ pub(crate) fn run(server: &Path) -> Result<()> {
             let measured = workload.measure(running.target(), WINDOW)?;
             println!("{layout}, {setup:?}: {}", workload.case.summary(&measured));
             if matches!(work, Work::NodesPutSmall | Work::PutSmall) {
-                delete_written(&workload, running.target())?;
+                let (target, mut client) = (running.target(), running.target().client());
+                for number in 0..target.written.load(Ordering::Relaxed).div_ceil(DELETED_AT_ONCE) {
+                    workload.send(Verb::Delete, &mut client, number)?;
+                }
             }
         }
         running.stop()?;
-    }
-    Ok(())
-}
-
-fn delete_written(workload: &Workload, target: &Target) -> Result<()> {
-    let written = target.written.load(Ordering::Relaxed);
-    for first in (0..written).step_by(DELETED_AT_ONCE as usize) {
-        let keys = (first..written.min(first + DELETED_AT_ONCE)).map(|it| workload.objects.key(it));
-        let objects = Vec::from_iter(keys.map(|key| format!("<Object><Key>{key}</Key></Object>")));
-        let document = format!("<Delete>{}</Delete>", objects.concat());
-        let checksum = BASE64.encode(Sha256::digest(&document));
-        let headers = [("x-amz-checksum-sha256", checksum.as_str())];
-        let request = Request::new("POST", BUCKET, "").query(&[("delete", "")]);
-        send_once(&mut target.client(), &request.headers(&headers).body(document.as_bytes()))?;
     }
     Ok(())
 }

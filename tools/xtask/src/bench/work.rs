@@ -8,6 +8,9 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use basalt_bench::Objects;
 use basalt_bench::units::{number, size};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use sha2::{Digest, Sha256};
 
 use super::MIB;
 use super::load::{Measured, Target};
@@ -25,6 +28,8 @@ const SAMPLE_BYTES: u64 = 110 << 10;
 const RANGE_BYTES: u64 = 1 << 20;
 /// The number of downloads that fill a slow network.
 pub(super) const DOWNLOADS: u64 = 8;
+/// The most keys that S3 allows in one DeleteObjects.
+pub(super) const DELETED_AT_ONCE: u64 = 1000;
 const READ_KEYS_MAX: u64 = 250;
 /// The length of a range is that of its object, halved up to this many times.
 const RANGE_HALVINGS: f64 = 8.0;
@@ -70,6 +75,10 @@ pub(super) enum Work {
     NodesPut,
     /// put-small on four nodes with TLS
     NodesPutSmall,
+    /// The same on keys that exist
+    NodesOverwrite,
+    /// DeleteObjects of 1,000 small objects on one connection, on four nodes with TLS
+    NodesDelete,
     /// put-large-signed on four nodes without TLS, on half the connections
     NodesPutSigned,
     /// The last 8 bytes of large objects, while downloads fill the network of four nodes
@@ -80,7 +89,9 @@ pub(super) enum Work {
 
 impl Work {
     pub(super) fn case(self, connections: usize) -> Case {
-        use Verb::{Get, GetFooter, GetMebibyte, GetOnce, GetRange, Head, List, Put, PutSigned};
+        use Verb::{
+            Delete, Get, GetFooter, GetMebibyte, GetOnce, GetRange, Head, List, Put, PutSigned,
+        };
         let large = Case::new(Get, LARGE_BYTES, 48, connections);
         let medium = Case { bytes: 1 << 20, ..large };
         let small = Case::new(Get, SMALL_BYTES, 2_000, connections);
@@ -117,6 +128,15 @@ impl Work {
             Self::NodesGetSmall => ("GET 4 KiB", Get, nodes_small),
             Self::NodesPut => ("PUT 10 MiB", Put, nodes_large),
             Self::NodesPutSmall => ("PUT 4 KiB", Put, Case { keys: u64::MAX, ..nodes_small }),
+            Self::NodesOverwrite => ("PUT 4 KiB, overwrite", Put, nodes_small),
+            Self::NodesDelete => {
+                let keys = 18 * DELETED_AT_ONCE;
+                (
+                    "DeleteObjects of 1,000 keys",
+                    Delete,
+                    Case { keys, connections: 1, ..nodes_small },
+                )
+            }
             Self::NodesPutSigned => {
                 let setup = Setup::Nodes(Links::Plain);
                 ("PUT 10 MiB, signed, without TLS", PutSigned, Case { setup, ..nodes_large })
@@ -143,6 +163,8 @@ pub(super) enum Verb {
     List,
     Put,
     PutSigned,
+    /// Each request deletes the next [`DELETED_AT_ONCE`] objects.
+    Delete,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -336,6 +358,10 @@ impl Workload {
             }
             Verb::GetFooter => get_range(client, DOWNLOADS + number % DOWNLOADS, case.bytes - 8, 8),
             Verb::List => return list_bucket(client, case.keys),
+            Verb::Delete => {
+                let numbers = number * DELETED_AT_ONCE..(number + 1) * DELETED_AT_ONCE;
+                return delete(client, numbers.map(|number| objects.key(number))).map(|()| 1);
+            }
         }?;
         let allowed = if matches!(verb, Verb::Put | Verb::PutSigned) { 3 } else { 0 };
         ensure!(
@@ -357,6 +383,29 @@ pub(super) fn repeat<T>(target: &Target, mut send: impl FnMut() -> Result<T>) ->
         }
     }
     send()
+}
+
+/// Calls `send` with a DeleteObjects of these keys, whose response names only the keys that failed.
+pub(super) fn with_deletion<T>(
+    keys: impl Iterator<Item = String>,
+    send: impl FnOnce(&Request<'_>) -> T,
+) -> T {
+    let objects: String = keys
+        .flat_map(|key| ["<Object><Key>".to_owned(), key, "</Key></Object>".to_owned()])
+        .collect();
+    let document = format!("<Delete><Quiet>true</Quiet>{objects}</Delete>");
+    let checksum = BASE64.encode(Sha256::digest(&document));
+    let headers = [("x-amz-checksum-sha256", checksum.as_str())];
+    let request = Request::new("POST", BUCKET, "").query(&[("delete", "")]);
+    send(&request.headers(&headers).body(document.as_bytes()))
+}
+
+fn delete(client: &mut Client, keys: impl Iterator<Item = String>) -> Result<()> {
+    let answer =
+        with_deletion(keys, |request| client.call(request)).map_err(std::io::Error::from)?;
+    let codes = text_of(&answer.body, "Code");
+    ensure!(answer.status == 200 && codes.is_empty(), "DeleteObjects: {} {codes:?}", answer.status);
+    Ok(())
 }
 
 /// Lists the whole bucket, page by page, and returns the number of keys.
