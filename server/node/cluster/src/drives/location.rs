@@ -125,8 +125,9 @@ impl LocalDriveLocation {
         match copies.chosen() {
             Some(superblock) => LocationContents::Ours(Identity::of(superblock)),
             None if let Some(error) = copies.read_error() => LocationContents::Unusable(format!(
-                "its superblock cannot be read: {error}. Check the device and the kernel's log. If the \
-                 device has failed, replace it (docs/runbooks/replace-a-drive.md)"
+                "its superblock cannot be read: {error}. Check the device and the kernel's log. \
+                 Keep the device. {LAST_RESORT}. If the rest of its erasure set is healthy, a new \
+                 drive at this path is healed from the others (docs/runbooks/replace-a-drive.md)"
             )),
             None if is_device => match self.ask_device(Device::check_unused).await {
                 Ok(()) if copies.is_blank() => LocationContents::Blank,
