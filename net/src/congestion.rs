@@ -6,6 +6,8 @@
 //! count too, but only up to a multiple of the majority's: a few slow or hung drives do not congest
 //! a set whose other drives are prompt.
 //!
+//! Small requests have connections of their own, so they stay prompt while large transfers fill a link.
+//!
 //! Correctness does not depend on this module: it only delays requests and extends timeouts.
 
 use std::ops::Mul;
@@ -105,14 +107,27 @@ impl Congestion {
 
     /// The mean latency of the drives.
     pub fn delay(&self, now: Moment) -> Duration {
-        self.latencies(now).sum::<Duration>() / self.drives.len().max(1) as u32
+        self.delay_of(&LatencyClass::ALL, now)
     }
 
-    fn latencies(&self, now: Moment) -> impl Iterator<Item = Duration> {
+    fn delay_of(&self, classes: &[LatencyClass], now: Moment) -> Duration {
+        self.latencies(classes, now).sum::<Duration>() / self.drives.len().max(1) as u32
+    }
+
+    /// For each drive, the latency of its slowest class.
+    fn latencies(&self, classes: &[LatencyClass], now: Moment) -> impl Iterator<Item = Duration> {
         self.without_outliers(move |drive| {
-            let current = drive.latencies.iter().filter(|(_, expires)| now < *expires);
-            current.map(|(average, _)| *average).max().unwrap_or_default()
+            let latencies = classes.iter().map(|class| drive.latencies[*class as usize]);
+            let current = latencies.filter(|(_, expires)| now < *expires);
+            current.map(|(average, _)| average).max().unwrap_or_default()
         })
+    }
+
+    /// Whether the limit is due to large transfers alone, so that a small request would gain nothing by waiting.
+    pub fn has_room_for_small(&self, now: Moment) -> bool {
+        self.limit.is_some()
+            && self.outstanding < DEPTH_MAX * self.drives.len() as u32
+            && self.delay_of(&LatencyClass::SMALL, now) < self.delay(now).min(TARGET) / 2
     }
 
     /// Whether the set is congested, or only the limit prevents that.
@@ -125,7 +140,7 @@ impl Congestion {
         if !self.is_overloaded(now) {
             return usual;
         }
-        let longest = self.latencies(now).max().unwrap_or_default();
+        let longest = self.latencies(&LatencyClass::ALL, now).max().unwrap_or_default();
         usual.max((self.delay(now) * TIMEOUT_FACTOR).max(longest * 2).min(TIMEOUT_MAX))
     }
 
@@ -256,6 +271,21 @@ mod tests {
         let (mut set, now) = loaded(1_000, DRIVES, SECOND);
         let opened = (0..100).find(|step| set.has_room(now.plus(ADJUST_INTERVAL * *step)));
         assert!(opened.is_some_and(|step| step > 0), "{opened:?}");
+    }
+
+    #[test]
+    fn small_requests_have_room_only_while_they_are_prompt_and_large_ones_are_not() {
+        for (small, large, has_room) in [(50, 2000, true), (250, 2000, false), (2000, 50, false)] {
+            let (mut set, now) = (Congestion::new(DRIVES), Moment::default().plus(10 * SECOND));
+            (0..10).for_each(|_| set.sent(DriveSet::all(DRIVES)));
+            for drive in DriveSet::all(DRIVES).iter() {
+                let sent = |millis: u64| Moment(now.0 - millis * 1_000_000);
+                set.answered(drive, LatencyClass::ReadSmall, sent(small), now);
+                set.answered(drive, LatencyClass::ReadLarge, sent(large), now);
+            }
+            assert!(!set.has_room(now));
+            assert_eq!(set.has_room_for_small(now), has_room, "{small} ms and {large} ms");
+        }
     }
 
     #[test]

@@ -42,7 +42,7 @@ const FULL_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// The number of replies after which the usual latency is recomputed.
 const LOOK_AFTER: u32 = 64;
 /// Payload up to this size counts as small.
-const SMALL_BYTES: u64 = 64 << 10;
+pub const SMALL_BYTES: u64 = 64 << 10;
 
 /// A class of requests with similar latency, measured together.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -59,6 +59,16 @@ pub enum LatencyClass {
 
 impl LatencyClass {
     pub(crate) const COUNT: usize = Self::WriteLarge as usize + 1;
+    pub(crate) const ALL: [Self; Self::COUNT] = [
+        Self::Look,
+        Self::Step,
+        Self::ReadSmall,
+        Self::ReadLarge,
+        Self::WriteSmall,
+        Self::WriteLarge,
+    ];
+    /// The classes with little or no payload.
+    pub(crate) const SMALL: [Self; 4] = [Self::Look, Self::Step, Self::ReadSmall, Self::WriteSmall];
 
     /// Whether this is a read. Slow reads are handled by [`crate::lag`] and cause no back-off.
     pub fn is_read(self) -> bool {

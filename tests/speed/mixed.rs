@@ -1,30 +1,40 @@
 //! Requests that compete: small reads beside downloads, uploads beside a slow drive, and many readers
 //! of one object.
 
+use std::time::Duration;
+
 use basalt_engine::checksum::crc64;
 use basalt_engine::seam::Clock;
 use basalt_engine::sim::Latency;
 use basalt_net::link::bytes_received;
+use basalt_world::scripted::ScriptedCluster;
 use futures_util::future::join_all;
 
 use crate::clients::{Load, fill};
 use crate::hardware::{self, MIB, MS, set_links, setting, time_until};
 
-#[test]
-fn small_reads_do_not_wait_behind_downloads() {
-    let [tiny, footer, sample] = hardware::run(setting(4), async |cluster| {
+/// The mean milliseconds for an object of 4 KiB, the last 8 bytes of a large one, and an object of 110 KiB.
+/// Eight clients download the large `objects` in turn, and start `head_start` earlier.
+fn latencies_beside_downloads(
+    objects: usize,
+    head_start: Duration,
+    slow_down: fn(&ScriptedCluster),
+) -> [f64; 3] {
+    hardware::run(setting(4), async move |cluster| {
         let (downloads, client) = (Load::default(), Load::default().client(cluster, 0, 0));
-        fill(cluster, 8, 12 * MIB).await;
+        fill(cluster, objects, 12 * MIB).await;
         for number in 0..20 {
             client.put(&format!("tiny/{number}"), 4 << 10).await;
             client.put(&format!("sample/{number}"), 110 << 10).await;
         }
         set_links(cluster, 125_000_000);
+        slow_down(cluster);
         for number in 0..8 {
-            let download = downloads.client(cluster, 0, 0);
-            download.repeat(MS, async move |it, _| it.get(&number.to_string()).await);
+            downloads.client(cluster, 0, 0).repeat(MS, async move |it, turn| {
+                it.get(&((number + 8 * turn) % objects).to_string()).await;
+            });
         }
-        cluster.pass(100 * MS).await;
+        cluster.pass(head_start).await;
         let mut means = [0.0; 3];
         for (number, kind) in (0..60).map(|turn| (turn / 3, turn % 3)) {
             let began = cluster.world.now();
@@ -37,16 +47,33 @@ fn small_reads_do_not_wait_behind_downloads() {
                 }
                 _ => client.get(&format!("sample/{number}")).await,
             }
-            means[kind] += cluster.world.now().since(began).as_secs_f64() * 1e3 / 20.0;
+            let took = cluster.world.now().since(began);
+            assert!(took < 300 * MS, "read {number} of kind {kind} took {took:?}");
+            means[kind] += took.as_secs_f64() * 1e3 / 20.0;
         }
         means
-    });
+    })
+}
+
+#[test]
+fn small_reads_do_not_wait_behind_downloads() {
+    let [tiny, footer, sample] = latencies_beside_downloads(8, 100 * MS, |_| {});
     println!(
         "beside 8 downloads: 4 KiB {tiny:.0} ms, 8 bytes {footer:.0} ms, 110 KiB {sample:.0} ms"
     );
     // Both need one more round trip than an object that arrives with its record, and a sample has more bytes.
     assert!(footer < 2.0 * tiny && sample < 3.0 * tiny);
     assert!(footer.max(sample) < 80.0, "a download takes 800 ms");
+}
+
+/// Each connection between nodes is so slow that the windows of the downloads make the set count as congested.
+#[test]
+fn small_reads_do_not_queue_behind_downloads_that_congest_the_set() {
+    let means = latencies_beside_downloads(32, 5_000 * MS, |cluster| {
+        let streams = &cluster.machine.wires.fleet.network.streams;
+        (0..4).for_each(|node| streams.limit_bandwidth(node, 3_000_000));
+    });
+    assert!(means.iter().all(|mean| *mean < 80.0), "{means:?} ms");
 }
 
 /// The rate of eight clients of the first three nodes, if a drive of the fourth has this latency.

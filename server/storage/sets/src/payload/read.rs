@@ -348,7 +348,7 @@ impl PayloadReader {
             && let Err(bytes) = self.try_begin(window)
         {
             let room = self.turn.wait(bytes, self.payload_io.runtime()).await?;
-            if self.turn.admission.is_some() {
+            if self.has_to_queue(window) {
                 self.payload_io.sets().wait_for_room(self.set()).await;
             }
             // Plan again, because other drives may have become suspect during the wait.
@@ -418,12 +418,18 @@ impl PayloadReader {
     /// Fails with the memory that the window needs, if that is not available at once or the set is overloaded.
     fn try_begin(&mut self, window: Window) -> std::result::Result<(), u64> {
         let plan = self.plan(window);
-        if self.turn.admission.is_some() && !self.payload_io.sets().has_room(self.set()) {
+        if self.has_to_queue(window) {
             return Err(plan.bytes);
         }
         let room = self.turn.at_once(plan.bytes).ok_or(plan.bytes)?;
         self.begin(plan, room);
         Ok(())
+    }
+
+    /// Whether the set is too busy for `window`. Only the reads of clients wait.
+    fn has_to_queue(&self, Window { shard, .. }: Window) -> bool {
+        self.turn.admission.is_some()
+            && !self.payload_io.sets().has_room_to_read(self.set(), shard.end - shard.start)
     }
 
     fn begin(&mut self, WindowPlan { gathered, shards, bytes }: WindowPlan, room: Option<Permit>) {

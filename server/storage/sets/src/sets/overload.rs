@@ -3,6 +3,9 @@
 //! Work waits here, and not at the drives: no timeout runs meanwhile, and work whose caller is gone leaves
 //! the queue. New requests and the next windows of transfers share one queue, so neither starves the other.
 //! Only a request that has not begun is refused. [`Congestion`] decides when there is room.
+//!
+//! While only large transfers are slow, new requests and small reads pass a short queue. A new request
+//! that turns out to be a large transfer waits before its first window.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -18,7 +21,7 @@ use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::units::{DriveIndex, SetIndex};
 use basalt_net::congestion::{ADJUST_INTERVAL, Congestion};
-use basalt_net::latency::LatencyClass;
+use basalt_net::latency::{LatencyClass, SMALL_BYTES};
 use basalt_net::mailbox::{BatchInfo, Replies, ReplyObserver};
 
 use super::ErasureSets;
@@ -32,6 +35,8 @@ const WAIT_MAX: Duration = Duration::from_secs(15);
 /// A read hangs after this many times the delay of most drives, which counts up to the maximum.
 const READ_TIMEOUT_FACTOR: u32 = 4;
 const READ_DELAY_MAX: Duration = Duration::from_secs(3);
+/// Nothing passes a longer queue, because a transfer that waits in it holds memory and cannot be refused.
+const PASSED_WAITERS_MAX: usize = 32;
 /// The number of departures over which the speed of the queue is averaged.
 const AVERAGED: u32 = 64;
 
@@ -76,6 +81,12 @@ impl SetLoad {
 
     fn is_free(&self) -> bool {
         self.waiters.borrow().is_empty() && self.has_room()
+    }
+
+    fn lets_small_work_pass(&self) -> bool {
+        self.waiters.borrow().len() <= PASSED_WAITERS_MAX
+            && self.congestion.borrow().has_room_for_small(self.clock.now())
+            && self.expected_wait() <= EXPECTED_WAIT_MAX
     }
 
     fn expected_wait(&self) -> Duration {
@@ -149,7 +160,7 @@ impl ErasureSets {
     pub async fn admit(&self, set: Option<SetIndex>) -> Result<()> {
         let loads = &self.state.latencies.loads;
         let candidates = set.map_or(&loads[..], |set| std::slice::from_ref(self.load(set)));
-        let busy = candidates.iter().filter(|load| !load.is_free());
+        let busy = candidates.iter().filter(|load| !load.is_free() && !load.lets_small_work_pass());
         let Some(load) = busy.max_by_key(|load| load.expected_wait()) else { return Ok(()) };
         if load.expected_wait() > EXPECTED_WAIT_MAX {
             return Err(Error::Overloaded);
@@ -169,6 +180,11 @@ impl ErasureSets {
     /// only new requests wait: the cores are busy then, and a second wait would cost them more time.
     pub(crate) fn has_room(&self, set: SetIndex) -> bool {
         self.load(set).is_free() || !self.is_overloaded(set)
+    }
+
+    /// As [`Self::has_room`], for a read of this many bytes from each drive.
+    pub(crate) fn has_room_to_read(&self, set: SetIndex, shard_bytes: u64) -> bool {
+        self.has_room(set) || shard_bytes <= SMALL_BYTES && self.load(set).lets_small_work_pass()
     }
 
     /// For work that has begun. The caller sends its requests before it awaits anything else.
