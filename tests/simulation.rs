@@ -135,6 +135,11 @@ fn no_client_notices_the_failure_of_another_node() {
 }
 
 #[test]
+fn a_silent_node_delays_a_contended_key_only_briefly() {
+    hold("a_silent_node_delays_a_contended_key_only_briefly", CONTRACT, node_faults::run_contended);
+}
+
+#[test]
 fn no_client_notices_restarts_that_health_checks_allow() {
     hold("no_client_notices_restarts_that_health_checks_allow", CONTRACT, checked_restarts::run);
 }

@@ -35,6 +35,8 @@ pub(super) struct Clients<'a> {
     /// The longest pause between two requests of a client.
     pub pause_max: Cell<Duration>,
     pub requests: Cell<u64>,
+    /// Chooses the requests of [`Self::during`].
+    pub draw: fn(&mut Prng) -> Request,
 }
 
 impl<'a> Clients<'a> {
@@ -47,6 +49,7 @@ impl<'a> Clients<'a> {
             delayed_until: RefCell::default(),
             pause_max: Cell::default(),
             requests: Cell::new(0),
+            draw: Request::draw,
         }
     }
 
@@ -62,7 +65,7 @@ impl<'a> Clients<'a> {
         self.pause_max.set(Duration::from_millis(2));
         let run = async |keys| {
             while !has_ended.get() {
-                self.send(keys, world.draw(Request::draw)).await;
+                self.send(keys, world.draw(self.draw)).await;
                 world.sleep(world.delay(Duration::ZERO..self.pause_max.get())).await;
             }
         };

@@ -7,6 +7,7 @@ use std::time::Duration;
 use basalt_engine::sim::{Prng, SimDisk};
 
 use super::clients::{Clients, Tolerance};
+use super::requests::Request;
 use super::{BANDWIDTH, SHAPES, run_on_shape};
 use crate::mailbox::Tamper;
 use crate::scripted::ScriptedCluster;
@@ -88,6 +89,29 @@ pub fn run_with(seed: u64, tamper: Option<Rc<dyn Tamper>>) -> Ran {
         cluster.pass(RETURNS_WITHIN).await;
         clients.read_all().await;
         Ran { operations: clients.requests.get(), ..cluster.ran(FAULTS_PER_RUN as u64 + 2) }
+    })
+}
+
+/// Nodes freeze or lose power while all clients read and write one key.
+pub fn run_contended(seed: u64) -> Ran {
+    run_on_shape(seed, &SHAPES, None, async |cluster, mut prng| {
+        let mut clients = Clients::new(cluster, 6 + prng.index(11));
+        clients.draw = Request::draw_contended;
+        let nodes = cluster.machine.nodes();
+        for node in (0..nodes).cycle().skip(prng.index(nodes)).take(FAULTS_PER_RUN) {
+            let fault = [Fault::Freeze, Fault::PowerCut][prng.index(2)];
+            let outage = async {
+                cluster.pass(Duration::from_millis(100)).await;
+                fail(cluster, &clients, &mut prng, fault, node).await;
+                recover(cluster, node).await;
+                cluster.pass(RETURNS_WITHIN).await;
+            };
+            clients.tolerate(Tolerance::default());
+            clients.during(outage).await;
+        }
+        clients.tolerate(Tolerance::default());
+        clients.read_all().await;
+        Ran { operations: clients.requests.get(), ..cluster.ran(FAULTS_PER_RUN as u64) }
     })
 }
 

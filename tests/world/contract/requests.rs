@@ -16,6 +16,8 @@ use crate::scripted::{BUCKET, Whole};
 
 /// The number of keys of each client.
 pub(super) const KEYS: usize = 4;
+/// How often the S3 API reads an object that is overwritten each time.
+const READS_MAX: usize = 8;
 /// All clients write this key.
 pub(super) const SHARED_KEY: Bytes = Bytes::from_static(b"shared");
 
@@ -27,7 +29,9 @@ pub(super) enum Request {
     Delete { key: usize },
     Get { key: usize },
     List,
-    PutShared,
+    PutShared { bytes: usize },
+    GetShared,
+    DeleteShared,
     CreateAndDeleteBucket,
 }
 
@@ -46,9 +50,20 @@ impl Request {
             30..34 => Self::Tag { key },
             34..37 => Self::Delete { key },
             37..43 => Self::List,
-            43..49 => Self::PutShared,
+            43..49 => Self::PutShared { bytes: 1 << 10 },
             49..51 => Self::CreateAndDeleteBucket,
             _ => Self::Get { key },
+        }
+    }
+
+    /// Most of these requests are for the shared key.
+    pub(super) fn draw_contended(prng: &mut Prng) -> Self {
+        match prng.below(10) {
+            0 => Self::PutShared { bytes: 1 << 10 },
+            1..4 => Self::PutShared { bytes: 9_000 + prng.index(100_000) },
+            4 => Self::DeleteShared,
+            5..9 => Self::GetShared,
+            _ => Self::draw(prng),
         }
     }
 }
@@ -105,7 +120,11 @@ impl OwnKeys {
                 Ok(())
             }
             Request::List => self.list(&store.for_plain_read()).await,
-            Request::PutShared => self.put(store, SHARED_KEY, unique_body(unique, 1 << 10)).await,
+            Request::PutShared { bytes } => {
+                self.put(store, SHARED_KEY, unique_body(unique, bytes)).await
+            }
+            Request::GetShared => get_shared(&store.for_plain_read()).await,
+            Request::DeleteShared => delete(store, SHARED_KEY).await,
             Request::CreateAndDeleteBucket => {
                 let name = format!("bucket-{unique}");
                 store.buckets().create(&name).await?;
@@ -210,6 +229,17 @@ pub(super) async fn delete(store: &Store, key: Bytes) -> Result<()> {
     let condition = Condition::None;
     let deletion = Deletion { key, version: None, condition, may_bypass_governance: false };
     store.objects().delete(BUCKET, &deletion).await.map(drop)
+}
+
+/// Like the S3 API, it starts again if the payload is freed during the read.
+async fn get_shared(store: &Store) -> Result<()> {
+    for _ in 1..READS_MAX {
+        match get(store, &{ SHARED_KEY }).await {
+            Err(Error::Unreadable { .. }) => {}
+            outcome => return outcome.map(drop),
+        }
+    }
+    get(store, &{ SHARED_KEY }).await.map(drop)
 }
 
 async fn get(store: &Store, key: &Bytes) -> Result<Contents> {

@@ -31,6 +31,7 @@ pub(super) const KINDS: &[Kind] = &[
     store("node-faults", 12, "no_client_notices_the_failure_of_another_node"),
     store("checked-restarts", 6, "no_client_notices_restarts_that_health_checks_allow"),
     store("contention", 4, "no_writer_of_a_contended_key_fails"),
+    store("contended-faults", 4, "a_silent_node_delays_a_contended_key_only_briefly"),
     store("lost-drives", 4, "no_acknowledged_object_needs_its_parity_drives"),
     store("growing", 6, "a_growing_deployment_holds_the_invariants"),
     store("decommission", 4, "a_decommissioned_pool_is_not_needed"),

@@ -540,8 +540,10 @@ impl PayloadReader {
                 // The read would fail without the unreachable drives. Retry them, since they may be back shortly.
                 let away = std::mem::replace(&mut reading.away, ShardSet::EMPTY);
                 let requests = self.requests(&reading.gathered, away);
+                let waits = is_worth_waiting(needed, usable, away, reading.answered)
+                    && !self.is_being_freed(away & reading.answered).await;
                 let sets = self.payload_io.sets();
-                reading.asked = match is_worth_waiting(needed, usable, away, reading.answered) {
+                reading.asked = match waits {
                     true => sets.send_required(self.set(), requests),
                     false => sets.ask(self.set(), requests),
                 };
@@ -584,6 +586,13 @@ impl PayloadReader {
                 }
             }
         }
+    }
+
+    /// Whether the drives that lack these shards have a later record of the key. Drives free a payload one by one.
+    async fn is_being_freed(&self, lacked: ShardSet) -> bool {
+        let drives = lacked.iter().map(|shard| self.layout.drive_of(shard)).collect();
+        let sets = self.payload_io.sets();
+        Box::pin(sets.is_superseded((self.set(), drives), &self.key, self.layout.payload)).await
     }
 
     /// Requests `more` shards, and again those of which too little was requested to rebuild `lacking`.

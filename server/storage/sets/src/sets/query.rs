@@ -517,8 +517,11 @@ impl ErasureSets {
                     until = until.unless_hung(drives, self.hung_at(set, drives, asked.sent));
                 }
                 Step::CheckPayload(record) => {
-                    let within_reach = self.is_within_reach(&record).await;
                     let operation = record.operation();
+                    let within_reach = match unreachable == Some(operation) {
+                        true => self.is_within_reach(&record).await,
+                        false => self.is_within_reach_now(&record).await,
+                    };
                     step = if within_reach || unreachable.replace(operation) == Some(operation) {
                         machine.on_payload(within_reach)
                     } else {

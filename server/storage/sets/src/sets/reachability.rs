@@ -2,21 +2,23 @@
 
 use std::collections::BTreeMap;
 
-use basalt_engine::record::{Layout, Record};
+use basalt_engine::record::{Layout, PayloadForm, Record};
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::subset::DriveSet;
-use basalt_engine::units::{PayloadId, SetIndex};
+use basalt_engine::units::{Key, PayloadId, SetIndex};
 use basalt_net::mailbox::Mailbox;
 use basalt_net::redundancy::is_readable;
 
 use super::ErasureSets;
 use super::broadcast::Gathered;
-use super::query::STEP_DEADLINE;
+use super::query::{LAST_RESORT, STEP_DEADLINE};
 
 /// How drives are asked for payloads.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Probe {
     Holds,
+    /// As `Holds`, without a wait for nodes that are offline.
+    HoldsOnline,
     /// Drives also keep the payloads for a while, even if their object is deleted or replaced.
     Keep,
 }
@@ -42,6 +44,33 @@ impl ErasureSets {
     /// Whether k shards of each of the record's payloads are durable on drives that answer.
     pub async fn is_within_reach(&self, record: &Record) -> bool {
         self.are_within_reach(record.payloads()).await
+    }
+
+    /// As [`Self::is_within_reach`], but does not wait for a node to reconnect.
+    pub(crate) async fn is_within_reach_now(&self, record: &Record) -> bool {
+        self.have(by_set(record.payloads()), Probe::HoldsOnline, Redundancy::Readable).await
+    }
+
+    /// Whether the newest record that one of `drives` has of `key` does not use `payload`. That record may be
+    /// undecided, so the result can only say that a wait for the payload is probably useless.
+    pub(crate) async fn is_superseded(
+        &self,
+        (set, drives): (SetIndex, DriveSet),
+        key: &Key,
+        payload: PayloadId,
+    ) -> bool {
+        let request = || Request::Digest { key: key.clone(), payload: false };
+        let replies = self.poll(set, drives, LAST_RESORT, request).await;
+        let slots = replies.iter().flat_map(|(_, reply)| match reply {
+            Reply::Digest(digest) => &digest.slots[..],
+            _ => &[],
+        });
+        let records = slots.filter_map(|it| Some((it.slot, &it.accepted.as_ref()?.1)));
+        records.max_by_key(|(slot, _)| *slot).is_some_and(|(_, record)| {
+            // A record with a manifest does not name its parts.
+            record.form() != PayloadForm::Manifest
+                && record.payloads().all(|layout| layout.payload != payload)
+        })
     }
 
     /// As [`Self::is_within_reach`], for these payloads.
@@ -83,7 +112,7 @@ impl ErasureSets {
     ) -> (Redundancy, DriveSet) {
         let payloads: Vec<PayloadId> = layouts.iter().map(|layout| layout.payload).collect();
         let request = match probe {
-            Probe::Holds => Request::Holds { payloads },
+            Probe::Holds | Probe::HoldsOnline => Request::Holds { payloads },
             Probe::Keep => Request::Keep { payloads },
         };
         // Without the replies a read fails, and a hung drive would leave no time for a second try.
@@ -120,7 +149,9 @@ impl ErasureSets {
                     _ => Gathered::Enough,
                 }
             };
-            if self.gather(set, send, (others, &request), STEP_DEADLINE, take).await {
+            if self.gather(set, send, (others, &request), STEP_DEADLINE, take).await
+                || probe == Probe::HoldsOnline
+            {
                 break;
             }
         }
