@@ -30,6 +30,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(8);
 const ATTEMPTS: u32 = 11;
 /// A store that has never responded is probably not running, and scripts wait in their own loops.
 const ATTEMPTS_AT_FIRST_CONTACT: u32 = 3;
+/// An admin command says why it waits after this many attempts, which take about a second.
+const ATTEMPTS_IN_SILENCE: u32 = 5;
 const ERROR_BYTES_MAX: usize = 64 << 10;
 
 /// Takes the pieces of a successful response's body.
@@ -185,7 +187,15 @@ impl Remote {
                 Err(error)
                     if api.may_repeat(&error)
                         && attempts < ATTEMPTS
-                        && (attempts < ATTEMPTS_AT_FIRST_CONTACT || has_responded()) => {}
+                        && (attempts < ATTEMPTS_AT_FIRST_CONTACT || has_responded()) =>
+                {
+                    if api == Api::Admin && attempts == ATTEMPTS_IN_SILENCE {
+                        note(&format!(
+                            "warning: {}\nRetrying for up to half a minute",
+                            error.cause
+                        ));
+                    }
+                }
                 result => return result,
             }
             let pause = (PAUSE_FIRST * (1 << (attempts - 1))).min(PAUSE_MAX);

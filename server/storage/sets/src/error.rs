@@ -139,7 +139,10 @@ pub enum Error {
     /// The record extension requested for a version is invalid.
     #[error("{0}")]
     InvalidAnnex(&'static str),
-    #[error("{what} is unavailable until every node is online and upgraded; try again then")]
+    #[error(
+        "{what} is unavailable until every node is online and upgraded; \
+         `basalt admin info` shows the state and version of each node"
+    )]
     NotUpgraded { what: &'static str },
     #[error("this node has not been able to read {what} since it started; try again")]
     NotLoaded { what: &'static str },
