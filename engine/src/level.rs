@@ -19,8 +19,10 @@ pub enum FeatureLevel {
     /// Payloads may be compressed, keys wrapped by a key service, and events sent to brokers.
     /// Release 0.3.0 ends here.
     Compression,
-    /// A key that is lost stays stored beside the one that replaces it.
+    /// A key that is lost stays stored beside the one that replaces it. Release 0.4.0 ends here.
     KeyReplacement,
+    /// A bucket may be marked as training data.
+    TrainingData,
 }
 
 /// One row per level, in order: its message version, drive format and format code.
@@ -31,6 +33,7 @@ const LEVELS: &[(FeatureLevel, u8, Option<u16>, Option<u32>)] = &[
     (FeatureLevel::Migrations, 10, Some(6), Some(1)),
     (FeatureLevel::Compression, 12, Some(7), Some(2)),
     (FeatureLevel::KeyReplacement, 13, Some(8), Some(3)),
+    (FeatureLevel::TrainingData, 16, Some(9), Some(4)),
 ];
 
 /// The generation of a new deployment's maps. A later one means that keys may have been purged, and that

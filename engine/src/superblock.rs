@@ -525,6 +525,7 @@ mod tests {
             (FeatureLevel::Initial, 4),
             (FeatureLevel::Compression, 7),
             (FeatureLevel::KeyReplacement, 8),
+            (FeatureLevel::TrainingData, 9),
         ] {
             let files =
                 Files { level, has_redundant_metadata: true, was_closed: true, ..sample(1).files };

@@ -27,7 +27,7 @@ fn the_help_and_version_match_the_expected_text() {
     let commit = head.as_ref().and_then(|head| head.get(..12)).unwrap_or(env!("SOURCE_COMMIT"));
     assert_eq!(
         version.trim(),
-        format!("basalt {release} (commit {commit}, drive formats up to 8)")
+        format!("basalt {release} (commit {commit}, drive formats up to 9)")
     );
 }
 

@@ -19,7 +19,7 @@ use serde_json::Value;
 
 /// The format in which this release leaves a drive. A release with a new format converts older
 /// drives while it serves: then this number changes, and so does docs/internals/format.md.
-const FORMAT: u16 = 8;
+const FORMAT: u16 = 9;
 const DRIVES: [&str; 8] = ["d1", "d2", "d3", "d4", "e1", "e2", "e3", "e4"];
 /// The images' unfinished uploads are older than the default expiry, so it is extended.
 const VARIABLES: [(&str, &str); 2] = [

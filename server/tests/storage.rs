@@ -115,7 +115,7 @@ fn a_drive_continues_in_further_files_whatever_the_limit_is_later() {
     assert!(files.iter().all(|file| fs::metadata(file).unwrap().len() <= FILE_BYTES));
     let (is_sound, said) = inspected(&cluster, "d");
     assert!(is_sound && said.contains(&format!("data files   {}", files.len())), "{said}");
-    assert!(said.contains("format       8"), "{said}");
+    assert!(said.contains("format       9"), "{said}");
 
     cluster.environment.remove(FILE_SIZE_MAX);
     cluster.start(&["d"]);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use basalt_engine::level::FeatureLevel;
 use basalt_engine::units::SetIndex;
 use basalt_jobs::Jobs;
-use basalt_store::Training;
+use basalt_store::{Error, Training};
 use basalt_world::node::Growth;
 use basalt_world::processes;
 use basalt_world::scripted::{BUCKET, ScriptedCluster, Setting, tell};
@@ -48,6 +48,21 @@ fn the_copies_of_puts_serve_the_first_epoch_after_all_nodes_were_killed() {
         cluster.restart().await;
         cluster.pass(Duration::from_secs(10)).await;
         assert_eq!(epoch(cluster).await, SAMPLES);
+    });
+}
+
+/// A node of 0.4.0 would remove the mark with its next change of the bucket.
+#[test]
+fn a_bucket_is_not_marked_while_an_offline_node_may_run_an_earlier_release() {
+    let first_level = FeatureLevel::Migrations;
+    let setting = Setting { nodes: 4, frames: true, first_level, ..Setting::default() };
+    let setting = Setting { has_older_node: true, ..setting };
+    tell(1, setting, async |cluster| {
+        processes::kill(&cluster.machine, &cluster.shared, 0, false);
+        cluster.pass(MINUTE).await;
+        let marked =
+            cluster.store().buckets().set_training(BUCKET, Some(Training::default())).await;
+        assert!(matches!(marked, Err(Error::NotUpgraded { .. })), "{marked:?}");
     });
 }
 

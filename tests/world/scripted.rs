@@ -67,6 +67,8 @@ pub struct Setting {
     /// With `None`, an upload is aborted after a day without a request.
     pub upload_expiry: Option<UploadExpiry>,
     pub first_level: FeatureLevel,
+    /// Whether node 0 runs an earlier release.
+    pub has_older_node: bool,
     pub purge_pause: Option<Duration>,
     pub syncs_records: bool,
     pub eviction: Limits,
@@ -97,6 +99,7 @@ impl Default for Setting {
             lost_after: Duration::from_secs(6 * 3600),
             upload_expiry: None,
             first_level: FeatureLevel::Initial,
+            has_older_node: false,
             purge_pause: Some(basalt_cluster::workers::purge::PAUSE),
             syncs_records: true,
             eviction: Limits::default(),
@@ -154,7 +157,7 @@ pub fn tell<T: 'static>(
         skews: Rc::new(vec![WallSkew::default(); nodes]),
         quorums: Quorums::of,
         frames: setting.frames,
-        has_older_node: false,
+        has_older_node: setting.has_older_node,
         minio: None,
         admitted_bytes_max: setting.admitted_bytes_max,
         mends: setting.mends,

@@ -84,7 +84,7 @@ pub const VERSION_SHARED_FRAMES: u8 = 16;
 /// From this version on, the writers in a key's queue may share a commit.
 pub const VERSION_SHARED_COMMITS: u8 = 16;
 /// From this version on, drives keep the read copies of training data, and nodes keep that mark of a bucket.
-pub const VERSION_TRAINING_DATA: u8 = 16;
+pub const VERSION_TRAINING_DATA: u8 = FeatureLevel::TrainingData.message_version();
 pub const VERSION_OLDEST: u8 = FeatureLevel::Initial.message_version();
 const _: () = assert!(FeatureLevel::NEWEST.message_version() <= VERSION);
 

@@ -235,7 +235,7 @@ impl Story<'_> {
                 None => restart()?,
             }
         }
-        self.await_that("all drives have format 8", || all_have_format(fleet, 8))?;
+        self.await_that("all drives have format 9", || all_have_format(fleet, 9))?;
         self.await_round()?;
         fleet.ensure_alive()
     }

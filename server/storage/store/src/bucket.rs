@@ -28,7 +28,6 @@ use basalt_engine::request::Request;
 use basalt_engine::seam::{Clock, Random};
 use basalt_engine::units::{Incarnation, OperationId, SetIndex};
 use basalt_net::effect::{Effect, Intent};
-use basalt_net::wire::message::VERSION_TRAINING_DATA;
 use basalt_sets::api::bucket_config::Training;
 use basalt_sets::api::bucket_config::{Lock, RulesRevision};
 use basalt_sets::api::versioning_exclusions::VersioningExclusions;
@@ -186,8 +185,8 @@ impl Buckets {
     ) -> LocalBoxFuture<'a, Result<()>> {
         Box::pin(async move {
             // An older node would drop the mark with its next change of the bucket.
-            if training.is_some() && !self.sets().connected_peers_support(VERSION_TRAINING_DATA) {
-                return Err(Error::NotUpgraded { what: "marking a bucket as training data" });
+            if training.is_some() {
+                self.sets().require(Feature::TRAINING_DATA).await?;
             }
             self.change_bucket(name, &|value| Value { training, ..value }).await.map(drop)
         })

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::answers::{self, Expected, Read};
 use crate::random;
-use crate::s3::{Answer, Client, Request, sha256_hex, text_of};
+use crate::s3::{Answer, Client, Payload, Request, sha256_hex, text_of};
 
 /// The least that a part has which is not the last one.
 const PART_BYTES: usize = 5 << 20;
@@ -45,6 +45,7 @@ impl Story {
         self.replicas()?;
         self.compressed()?;
         self.catalog()?;
+        self.training_data()?;
         self.put("objects", "after-a-replacement", &[], 100_000)?;
         // This object's key is wrapped with a key that the drive keys protect.
         self.put("objects", "encrypted", &[("x-amz-server-side-encryption", "AES256")], 3_000)?;
@@ -234,6 +235,18 @@ impl Story {
         }
         self.document("_iceberg", "v1/lake/namespaces", &[("parent", "a")]);
         Ok(())
+    }
+
+    fn training_data(&mut self) -> Result<()> {
+        let (query, mark) = ([("bucket", "samples")], br#"{"enabled":true,"dataShards":4}"#);
+        self.ask("PUT", "samples", "", &[], &[], &[])?;
+        let hash = sha256_hex(mark);
+        let request = Request::new("PUT", "minio", "admin/v3/set-bucket-training").query(&query);
+        let request = Request { payload: Payload::Hashed(mark, &hash), ..request };
+        let answer = self.client.call(&request).map_err(std::io::Error::from)?;
+        ensure!(answer.status == 200, "marking: {}", String::from_utf8_lossy(&answer.body));
+        self.document("minio", "admin/v3/get-bucket-training", &query);
+        self.put("samples", "sample", &[], 110_000).map(drop)
     }
 
     fn compressed(&mut self) -> Result<()> {

@@ -1,7 +1,7 @@
 //! The features that nodes of earlier releases would misread or ignore, and the level of each.
 
 use basalt_engine::level::FeatureLevel::{
-    self, ClusterRecords, Compression, Generations, KeyReplacement, Migrations,
+    self, ClusterRecords, Compression, Generations, KeyReplacement, Migrations, TrainingData,
 };
 
 /// A feature that is available from a [`FeatureLevel`] on.
@@ -64,6 +64,8 @@ impl Feature {
     pub const KEY_REPLACEMENT: Self = Self::new(KeyReplacement, "replacing a lost key");
     pub const RECODING: Self = Self::new(KeyReplacement, "changing the parity of existing objects");
     pub const RESHAPE: Self = Self::new(KeyReplacement, "reshaping");
+
+    pub const TRAINING_DATA: Self = Self::new(TrainingData, "marking a bucket as training data");
 
     const fn new(level: FeatureLevel, name: &'static str) -> Self {
         Self { level, name, needs_all_sets: false }
