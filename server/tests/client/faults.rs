@@ -2,7 +2,7 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::{fs, thread};
 
@@ -692,4 +692,20 @@ fn rb_keeps_objects_on_a_store_that_deletes_any_bucket() {
     });
     shell.fails("basalt rb m/bucket", 1, "add --force");
     assert_eq!(requests(&heads, "DELETE").len(), 0);
+}
+
+#[test]
+fn an_admin_command_says_why_it_retries() {
+    static REQUESTS: AtomicU32 = AtomicU32::new(0);
+    let shell = Shell::new(None);
+    mock(&shell, |head| {
+        match head.starts_with("PUT ") && REQUESTS.fetch_add(1, Ordering::Relaxed) < 5 {
+            true => {
+                (503, r#"{"Code":"ServiceUnavailable","Message":"a node is not upgraded"}"#.into())
+            }
+            false => (200, r#"{"enabled":true}"#.into()),
+        }
+    });
+    let said = shell.ok("basalt training enable m/samples 2>&1 >/dev/null");
+    assert!(said.contains("a node is not upgraded") && said.contains("Retrying"), "{said}");
 }
