@@ -57,6 +57,8 @@ pub struct Congestion {
 #[derive(Clone, Copy, Default, Debug)]
 struct DriveLoad {
     outstanding: u32,
+    /// Those of them that carry much payload.
+    large: u32,
     /// For each class, a moving average of the last few replies, and when it expires.
     latencies: [(Duration, Moment); LatencyClass::COUNT],
 }
@@ -82,13 +84,17 @@ impl Congestion {
         }
     }
 
-    pub fn sent(&mut self, drives: DriveSet) {
-        drives.iter().for_each(|drive| self.drives[usize::from(drive.0)].outstanding += 1);
+    pub fn sent(&mut self, drives: DriveSet, class: LatencyClass) {
+        for drive in drives.iter() {
+            let load = &mut self.drives[usize::from(drive.0)];
+            load.outstanding += 1;
+            load.large += u32::from(class.is_large());
+        }
         self.outstanding += drives.len() as u32;
     }
 
     pub fn answered(&mut self, drive: DriveIndex, class: LatencyClass, sent: Moment, now: Moment) {
-        self.failed(drive);
+        self.failed(drive, class);
         self.replying_until = now.plus(TARGET);
         let (average, expires) = &mut self.drives[usize::from(drive.0)].latencies[class as usize];
         let took = now.since(sent);
@@ -100,8 +106,10 @@ impl Congestion {
     }
 
     /// Records that a request has ended without a latency that says anything about the load.
-    pub fn failed(&mut self, drive: DriveIndex) {
-        self.drives[usize::from(drive.0)].outstanding -= 1;
+    pub fn failed(&mut self, drive: DriveIndex, class: LatencyClass) {
+        let load = &mut self.drives[usize::from(drive.0)];
+        load.outstanding -= 1;
+        load.large -= u32::from(class.is_large());
         self.outstanding -= 1;
     }
 
@@ -150,7 +158,10 @@ impl Congestion {
         if self.limit.is_none() && now >= self.slow_until && self.outstanding < DEPTH_MAX * drives {
             return true;
         }
-        let depth = self.without_outliers(|drive| drive.outstanding).sum::<u32>() / drives;
+        // Small requests that bypass the limit must not use it up.
+        let only_large = self.has_room_for_small(now);
+        let counted = |drive: &DriveLoad| if only_large { drive.large } else { drive.outstanding };
+        let depth = self.without_outliers(counted).sum::<u32>() / drives;
         if now >= self.next_check {
             self.next_check = now.plus(ADJUST_INTERVAL);
             self.limit = self.next_limit(depth, now);
@@ -213,7 +224,7 @@ mod tests {
     /// A set with `depth` outstanding requests on each drive, of which `slow` have just replied after `took`.
     fn loaded(depth: u32, slow: usize, took: Duration) -> (Congestion, Moment) {
         let (mut set, sent) = (Congestion::new(DRIVES), Moment::default().plus(SECOND));
-        (0..=depth).for_each(|_| set.sent(DriveSet::all(DRIVES)));
+        (0..=depth).for_each(|_| set.sent(DriveSet::all(DRIVES), LatencyClass::ReadSmall));
         let now = sent.plus(took);
         for drive in DriveSet::all(DRIVES).iter() {
             let sent = if usize::from(drive.0) < slow {
@@ -254,7 +265,7 @@ mod tests {
         assert!(set.has_room(now));
 
         let (mut set, now) = loaded(10, 0, SECOND);
-        (0..10_000).for_each(|_| set.sent(DriveSet::all(DRIVES / 4)));
+        (0..10_000).for_each(|_| set.sent(DriveSet::all(DRIVES / 4), LatencyClass::ReadSmall));
         assert!(set.has_room(now));
     }
 
@@ -277,7 +288,8 @@ mod tests {
     fn small_requests_have_room_only_while_they_are_prompt_and_large_ones_are_not() {
         for (small, large, has_room) in [(50, 2000, true), (250, 2000, false), (2000, 50, false)] {
             let (mut set, now) = (Congestion::new(DRIVES), Moment::default().plus(10 * SECOND));
-            (0..10).for_each(|_| set.sent(DriveSet::all(DRIVES)));
+            set.sent(DriveSet::all(DRIVES), LatencyClass::ReadSmall);
+            (0..10).for_each(|_| set.sent(DriveSet::all(DRIVES), LatencyClass::ReadLarge));
             for drive in DriveSet::all(DRIVES).iter() {
                 let sent = |millis: u64| Moment(now.0 - millis * 1_000_000);
                 set.answered(drive, LatencyClass::ReadSmall, sent(small), now);

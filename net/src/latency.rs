@@ -70,6 +70,10 @@ impl LatencyClass {
     /// The classes with little or no payload.
     pub(crate) const SMALL: [Self; 4] = [Self::Look, Self::Step, Self::ReadSmall, Self::WriteSmall];
 
+    pub(crate) fn is_large(self) -> bool {
+        !Self::SMALL.contains(&self)
+    }
+
     /// Whether this is a read. Slow reads are handled by [`crate::lag`] and cause no back-off.
     pub fn is_read(self) -> bool {
         matches!(self, Self::ReadSmall | Self::ReadLarge)

@@ -66,14 +66,42 @@ fn small_reads_do_not_wait_behind_downloads() {
     assert!(footer.max(sample) < 80.0, "a download takes 800 ms");
 }
 
-/// Each connection between nodes is so slow that the windows of the downloads make the set count as congested.
+/// Makes each connection between nodes so slow that the windows of downloads congest the set.
+fn limit_connections(cluster: &ScriptedCluster) {
+    let streams = &cluster.machine.wires.fleet.network.streams;
+    (0..4).for_each(|node| streams.limit_bandwidth(node, 3_000_000));
+}
+
 #[test]
 fn small_reads_do_not_queue_behind_downloads_that_congest_the_set() {
-    let means = latencies_beside_downloads(32, 5_000 * MS, |cluster| {
-        let streams = &cluster.machine.wires.fleet.network.streams;
-        (0..4).for_each(|node| streams.limit_bandwidth(node, 3_000_000));
-    });
+    let means = latencies_beside_downloads(32, 5_000 * MS, limit_connections);
     assert!(means.iter().all(|mean| *mean < 80.0), "{means:?} ms");
+}
+
+#[test]
+fn small_reads_that_pass_the_queue_do_not_stall_the_downloads_in_it() {
+    let [alone, beside] = hardware::run(setting(4), async |cluster| {
+        let (downloads, small) = (Load::default(), Load::default());
+        fill(cluster, 32, 12 * MIB).await;
+        small.client(cluster, 0, 0).put("tiny", 4 << 10).await;
+        limit_connections(cluster);
+        // With this latency, few requests a second keep many outstanding.
+        let weather = &cluster.machine.wires.fleet.network.streams.weather;
+        (weather.borrow_mut().slow_ppm, weather.borrow_mut().slow) = (1_000_000, 10 * MS..11 * MS);
+        for number in 0..8 {
+            downloads.client(cluster, 0, 0).repeat(MS, async move |it, turn| {
+                it.get(&((number + 8 * turn) % 32).to_string()).await;
+            });
+        }
+        cluster.pass(5_000 * MS).await;
+        let alone = downloads.rate(cluster, 5_000 * MS).await;
+        for _ in 0..16 {
+            small.client(cluster, 0, 0).repeat(MS, async |it, _| it.get("tiny").await);
+        }
+        [alone, downloads.rate(cluster, 5_000 * MS).await]
+    });
+    println!("downloads keep {:.2} of {:.0} MB/s", beside / alone, alone / 1e6);
+    assert!(beside >= 0.75 * alone);
 }
 
 /// The rate of eight clients of the first three nodes, if a drive of the fourth has this latency.

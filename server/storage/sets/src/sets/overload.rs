@@ -67,7 +67,7 @@ impl SetLoad {
     }
 
     pub(super) fn sent(&self, question: &BatchInfo) {
-        self.congestion.borrow_mut().sent(question.open);
+        self.congestion.borrow_mut().sent(question.open, question.work);
     }
 
     pub(super) fn answered_at(&self, question: &BatchInfo, drive: DriveIndex, now: Moment) {
@@ -149,8 +149,8 @@ impl ReplyObserver for SetLoad {
         }
     }
 
-    fn unanswered(&self, _: &BatchInfo, drive: DriveIndex) {
-        self.congestion.borrow_mut().failed(drive);
+    fn unanswered(&self, question: &BatchInfo, drive: DriveIndex) {
+        self.congestion.borrow_mut().failed(drive, question.work);
         self.wake_for_room();
     }
 }
