@@ -231,27 +231,42 @@ pub(super) async fn delete(store: &Store, key: Bytes) -> Result<()> {
     store.objects().delete(BUCKET, &deletion).await.map(drop)
 }
 
-/// Like the S3 API, it starts again if the payload is freed during the read.
+/// Like the S3 API, it starts again if the data is unreadable and the object has been replaced.
 async fn get_shared(store: &Store) -> Result<()> {
-    for _ in 1..READS_MAX {
-        match get(store, &{ SHARED_KEY }).await {
-            Err(Error::Unreadable { .. }) => {}
-            outcome => return outcome.map(drop),
+    let (objects, key, mut reads) = (store.objects(), SHARED_KEY, 0);
+    loop {
+        let found =
+            objects.download(BUCKET, &key, None, |it| Some(Span { start: 0, end: it.size }));
+        let (info, body) = match found.await {
+            Err(Error::NoSuchKey | Error::Deleted { .. }) => return Ok(()),
+            found => found?,
+        };
+        let Err(error) = read_to_end(body.expect("a range was selected")).await else {
+            return Ok(());
+        };
+        reads += 1;
+        if !matches!(error, Error::Unreadable { .. })
+            || reads == READS_MAX
+            || objects.head(BUCKET, &key, None).await.is_ok_and(|it| it.operation == info.operation)
+        {
+            return Err(error);
         }
     }
-    get(store, &{ SHARED_KEY }).await.map(drop)
 }
 
 async fn get(store: &Store, key: &Bytes) -> Result<Contents> {
     let objects = store.objects();
     let found = objects.download(BUCKET, key, None, |info| Some(Span { start: 0, end: info.size }));
-    let mut body = match found.await {
-        Err(Error::NoSuchKey | Error::Deleted { .. }) => return Ok(None),
-        found => found?.1.expect("a range was selected"),
-    };
+    match found.await {
+        Err(Error::NoSuchKey | Error::Deleted { .. }) => Ok(None),
+        found => read_to_end(found?.1.expect("a range was selected")).await.map(Some),
+    }
+}
+
+async fn read_to_end(mut body: impl Body) -> Result<Bytes> {
     let mut bytes = Vec::new();
     while let Some(piece) = body.next().await? {
         bytes.extend_from_slice(&piece);
     }
-    Ok(Some(bytes.into()))
+    Ok(bytes.into())
 }

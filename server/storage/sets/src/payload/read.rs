@@ -541,7 +541,7 @@ impl PayloadReader {
                 let away = std::mem::replace(&mut reading.away, ShardSet::EMPTY);
                 let requests = self.requests(&reading.gathered, away);
                 let waits = is_worth_waiting(needed, usable, away, reading.answered)
-                    && !self.is_being_freed(away & reading.answered).await;
+                    && (self.turn.has_begun || !self.is_being_freed(away & reading.answered).await);
                 let sets = self.payload_io.sets();
                 reading.asked = match waits {
                     true => sets.send_required(self.set(), requests),
@@ -589,6 +589,7 @@ impl PayloadReader {
     }
 
     /// Whether the drives that lack these shards have a later record of the key. Drives free a payload one by one.
+    /// A read that has begun cannot turn to that record, and its payload is kept.
     async fn is_being_freed(&self, lacked: ShardSet) -> bool {
         let drives = lacked.iter().map(|shard| self.layout.drive_of(shard)).collect();
         let sets = self.payload_io.sets();

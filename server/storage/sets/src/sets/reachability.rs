@@ -67,8 +67,9 @@ impl ErasureSets {
         });
         let records = slots.filter_map(|it| Some((it.slot, &it.accepted.as_ref()?.1)));
         records.max_by_key(|(slot, _)| *slot).is_some_and(|(_, record)| {
-            // A record with a manifest does not name its parts.
+            // A record with a manifest does not name its parts, and earlier versions keep their payloads.
             record.form() != PayloadForm::Manifest
+                && record.lineage().is_none()
                 && record.payloads().all(|layout| layout.payload != payload)
         })
     }
