@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use basalt_cluster::workers::eviction::Limits;
 use basalt_config::pacing::UploadExpiry;
+use basalt_engine::level::FeatureLevel;
 use basalt_engine::sim::{Prng, WallSkew, check_seeds, check_seeds_on_all_cores, scaled};
 use basalt_net::quorum::Quorums;
 use basalt_world::contract::{checked_restarts, contention, lost_drives, node_faults};
@@ -241,6 +242,9 @@ fn read_copies(seed: u64) -> Ran {
         let marks = [None, Some(None), Some(Some(4))];
         options.workload.training =
             marks[seed as usize / 8 % 3].map(|data_shards| basalt_store::Training { data_shards });
+        if options.workload.training.is_some() {
+            options.first_level = FeatureLevel::NEWEST;
+        }
         if seed.is_multiple_of(5) {
             options.workload.rest_max = Duration::from_millis(100);
         }

@@ -533,7 +533,7 @@ mod tests {
             let block = superblock.encode(0);
             assert_eq!(
                 (&block[8..12], &block[1196..1199]),
-                (&[8, 0, 0, 3][..], &[plain, 0, 1][..])
+                (&[plain.max(8), 0, 0, 3][..], &[plain, 0, 1][..])
             );
             assert_eq!(Superblock::decode(&block, 0), Some(superblock));
         }

@@ -295,11 +295,12 @@ fn machine(
         skews: Rc::new(options.skews.clone()),
         quorums,
         frames: options.frames,
-        // Runs that add or remove pools, or compress, need features of the newest release, so they
-        // get no older node.
+        // Runs that add or remove pools, compress or mark training data need features of the newest
+        // release, so they get no older node.
         has_older_node: options.growth.sets == 0
             && !has_several_pools
             && !options.workload.is_compressible
+            && options.workload.training.is_none()
             && options.widening_interval.is_none()
             && prng.clone().coin(),
         admitted_bytes_max: node::ADMITTED_BYTES_MAX,
@@ -473,7 +474,7 @@ async fn make_buckets(shared: &Rc<Shared>) {
         while let Some(training) = shared.options.training {
             match store.buckets().set_training(bucket, Some(training)).await {
                 Err(Error::Unknown { .. } | Error::Conflict) => {}
-                Ok(()) | Err(Error::NotUpgraded { .. }) => break,
+                Ok(()) => break,
                 Err(error) => panic!("a sound node marks buckets: {error}"),
             }
         }

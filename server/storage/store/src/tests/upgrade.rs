@@ -8,7 +8,7 @@ use basalt_engine::units::{DriveIndex, SetIndex};
 use basalt_sets::sets::upgrade::{PAUSES, WAIT_MAX};
 
 use crate::testing::{TestStore, WALL_START_MS};
-use crate::{Error, Feature, Result};
+use crate::{Error, Feature, Result, Training};
 
 const SET: SetIndex = SetIndex(0);
 
@@ -32,6 +32,21 @@ fn the_support_of_all_nodes_skips_no_level() {
     let test = test.upgraded();
     assert_eq!(test.store.sets().level(), FeatureLevel::NEWEST);
     assert_eq!(test.other_core().sets().level(), FeatureLevel::Generations);
+}
+
+#[test]
+fn training_data_needs_a_level_that_excludes_release_0_4() {
+    let test = TestStore::new(1, WALL_START_MS).upgraded();
+    let store = test.other_core();
+    store.sets().learn_stored_level(FeatureLevel::KeyReplacement);
+    test.simulation.block_on(&test.runtime, async move {
+        let (buckets, mark) = (store.buckets(), Some(Training::default()));
+        buckets.create("samples").await.unwrap();
+        let refused = buckets.set_training("samples", mark).await;
+        assert!(matches!(refused, Err(Error::NotUpgraded { .. })), "{refused:?}");
+        store.sets().learn_supported_level(FeatureLevel::TrainingData);
+        assert_eq!(buckets.set_training("samples", mark).await, Ok(()));
+    });
 }
 
 #[test]
