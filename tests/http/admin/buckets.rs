@@ -74,7 +74,7 @@ fn bucket_metadata_is_exported_and_imported_on_another_server() {
 
 #[test]
 fn the_training_mark_is_kept_beside_other_settings_and_exported() {
-    let (from, to) = (world(), world());
+    let (from, to) = (world().at_newest_level(), world().at_newest_level());
     let mark =
         |world: &World| ask(world, ROOT, "GET", "get-bucket-training?bucket=bucket").document;
     let set = |user, bucket: &str, document: &Value| {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use basalt_engine::Error;
+use basalt_engine::level::FeatureLevel;
 use basalt_engine::read_copy::ReadCopyState;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::Clock;
@@ -40,6 +41,12 @@ fn with_copies(test: impl AsyncFnOnce(Set, Store, Vec<Bytes>) + 'static) {
     });
 }
 
+async fn mark(set: &Set, data_shards: Option<u8>) {
+    let store = set.store();
+    store.sets().learn_stored_level(FeatureLevel::TrainingData);
+    store.buckets().set_training(BUCKET, Some(Training { data_shards })).await.expect("marked");
+}
+
 fn hits(store: &Store) -> u64 {
     store.payload_io().windows().from_read_copies
 }
@@ -75,8 +82,7 @@ fn a_sample_of_training_data_takes_one_drive_read_after_a_restart_and_four_witho
         on_new_set(async move |mut set, _| {
             set.has_read_copies = has_copies;
             let store = set.store();
-            let training = Some(Training { data_shards });
-            store.buckets().set_training(BUCKET, training).await.expect("marked");
+            mark(&set, data_shards).await;
             let samples = put_samples(&set, &store, 40).await;
             set.runtime.sleep(Duration::from_millis(200)).await;
             set.restart(u64::MAX).await;
@@ -95,7 +101,7 @@ fn a_drive_with_slower_writes_than_the_others_still_gets_its_copies_of_training_
     on_new_set(async |mut set, _| {
         set.has_read_copies = true;
         let (store, runtime) = (set.store(), set.runtime.clone());
-        store.buckets().set_training(BUCKET, Some(Training::default())).await.expect("marked");
+        mark(&set, None).await;
         let slower = drive_of(&store, 0);
         set.inject(async move |index, drive, request| {
             if index == slower && matches!(request, Request::Accept { .. } | Request::Digest { .. })
@@ -115,7 +121,7 @@ fn samples_of_training_data_come_from_copies_between_reads_of_tiny_labels() {
     on_new_set(async |mut set, _| {
         set.has_read_copies = true;
         let (store, label) = (set.store(), set.random_body(300));
-        store.buckets().set_training(BUCKET, Some(Training::default())).await.expect("marked");
+        mark(&set, None).await;
         let samples = put_samples(&set, &store, 10).await;
         put(&store, "label", &label).await;
         set.runtime.sleep(Duration::from_millis(200)).await;
@@ -130,7 +136,7 @@ fn samples_of_training_data_come_from_copies_between_reads_of_tiny_labels() {
 #[test]
 fn an_overwrite_of_training_data_replaces_its_copy() {
     with_copies(async |set, store, _| {
-        store.buckets().set_training(BUCKET, Some(Training::default())).await.expect("marked");
+        mark(&set, None).await;
         let newer = set.random_body(SAMPLE_BYTES + 1);
         assert_eq!(set.cost(put(&store, "1", &newer)).await.requests("OfferReadCopy"), 1);
         assert_eq!(set.cost(get(&store, "1", &newer)).await.drive_reads, 1);
