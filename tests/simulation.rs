@@ -243,7 +243,9 @@ fn read_copies(seed: u64) -> Ran {
         options.workload.training =
             marks[seed as usize / 8 % 3].map(|data_shards| basalt_store::Training { data_shards });
         if options.workload.training.is_some() {
+            // A run without the purge worker stays at the initial level.
             options.first_level = FeatureLevel::NEWEST;
+            options.purge_pause.get_or_insert(Duration::from_secs(2));
         }
         if seed.is_multiple_of(5) {
             options.workload.rest_max = Duration::from_millis(100);

@@ -245,6 +245,7 @@ fn drives_of_released_servers_are_rescued() {
         image.cluster.drives = DRIVES.iter().rev().map(|drive| drive.to_string()).collect();
         image.cluster.begin(0, &["--rescue"]);
         image.cluster.await_line(0, &["the report is complete", "nothing is lost"]);
-        image.check(&format!("rescuing {}", path.display()), &["/_iceberg"]);
+        let not_served = ["/_iceberg", "/minio/admin/v3/get-bucket-training"];
+        image.check(&format!("rescuing {}", path.display()), &not_served);
     }
 }
