@@ -21,6 +21,8 @@ pub enum Step<T> {
     SendSome(Vec<(DriveIndex, Request)>),
     /// Send these requests and wait. Replies to earlier requests are still delivered.
     SendMore(Vec<(DriveIndex, Request)>),
+    /// Like `SendMore`, but the machine can continue without the replies if the drives are hung.
+    SendOptional(Vec<(DriveIndex, Request)>),
     /// Another writer's staged record may have been chosen. Check whether k shards of each of its
     /// payloads are reachable, and report that with [`Exchange::on_payload`], or call
     /// [`Exchange::retry`].
@@ -66,6 +68,7 @@ impl<T> Step<T> {
             Self::Send(requests) => Step::Send(requests),
             Self::SendSome(requests) => Step::SendSome(requests),
             Self::SendMore(requests) => Step::SendMore(requests),
+            Self::SendOptional(requests) => Step::SendOptional(requests),
             Self::CheckPayload(record) => Step::CheckPayload(record),
             Self::Pause => Step::Pause,
             Self::Wait => Step::Wait,

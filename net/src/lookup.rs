@@ -269,7 +269,11 @@ impl Lookup {
     }
 
     fn ask_others(&mut self) -> Step {
-        Step::SendMore(self.ask(self.all() - self.asked))
+        let requests = self.ask(self.all() - self.asked);
+        match self.reading.verdict() {
+            Verdict::NeedMore => Step::SendMore(requests),
+            Verdict::Head(_) | Verdict::Undecided { .. } => Step::SendOptional(requests),
+        }
     }
 
     fn judge(&mut self, last: bool) -> Step {
@@ -380,7 +384,10 @@ mod tests {
     }
 
     fn asked(step: &Step) -> DriveSet {
-        let (Step::Send(requests) | Step::SendSome(requests) | Step::SendMore(requests)) = step
+        let (Step::Send(requests)
+        | Step::SendSome(requests)
+        | Step::SendMore(requests)
+        | Step::SendOptional(requests)) = step
         else {
             panic!("nothing is sent: {step:?}")
         };

@@ -275,7 +275,9 @@ impl<'a> Interner<'a> {
             Step::Wait | Step::WaitUnlessHung(_) | Step::Linger => {
                 return Self::resting(self.client(client));
             }
-            Step::SendMore(requests) => What::SendMore(numbered(requests)),
+            Step::SendMore(requests) | Step::SendOptional(requests) => {
+                What::SendMore(numbered(requests))
+            }
             Step::Send(requests) | Step::SendSome(requests) => {
                 let is_prepare = |request: &Request| matches!(request, Request::Prepare { .. });
                 let is_prepare = requests.iter().any(|(_, request)| is_prepare(request));

@@ -288,7 +288,9 @@ impl World {
             match step {
                 Step::Done(outcome) => return outcome,
                 Step::Send(requests) | Step::SendSome(requests) => replies = self.send(requests),
-                Step::SendMore(requests) => replies = replies.and(self.send(requests)),
+                Step::SendMore(requests) | Step::SendOptional(requests) => {
+                    replies = replies.and(self.send(requests));
+                }
                 Step::Pause => {
                     self.runtime.sleep(self.delay(50_000)).await;
                     step = machine.retry();

@@ -497,6 +497,11 @@ impl ErasureSets {
                     asked.add(ask(requests));
                     until = WaitUntil::Answered(self.runtime().now().plus(STEP_DEADLINE));
                 }
+                Step::SendOptional(requests) => {
+                    asked.add(ask(requests));
+                    until = WaitUntil::Answered(self.runtime().now().plus(STEP_DEADLINE))
+                        .unless_hung(asked.open, self.hung_at(set, asked.open, asked.sent));
+                }
                 Step::Linger => {
                     if let WaitUntil::Answered(limit) | WaitUntil::Hung { limit, .. } = until {
                         let patience = match waiter {
