@@ -27,6 +27,7 @@ pub mod lookup;
 pub mod loss;
 pub mod mailbox;
 pub mod node;
+pub mod own_stalls;
 pub mod peer_clocks;
 pub mod peers;
 pub mod possible_accepts;

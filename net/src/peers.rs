@@ -45,6 +45,7 @@ use crate::link::heartbeats::{CLIENT_CHECK_INTERVAL, Side};
 use crate::link::{Frame, Link, LinkError, Stream};
 use crate::mailbox::ReplySender;
 use crate::node::NodeIndex;
+use crate::own_stalls::OwnStalls;
 use crate::reachability::Reachability;
 use crate::service::HANDSHAKE;
 use crate::view::View;
@@ -101,6 +102,7 @@ struct Shared<R: Runtime, D> {
     channels: Vec<PeerChannels<R>>,
     /// Whether this core logs connection changes. One core per node does.
     logs_changes: bool,
+    own_stalls: Rc<OwnStalls>,
 }
 
 /// The connections to one node.
@@ -181,8 +183,9 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
             lost: Cell::new(runtime.now()),
             is_logged: Cell::new(false),
         };
-        let channels = reach.nodes().map(peer).collect();
-        Self { shared: Rc::new(Shared { runtime, dial, identity, reach, channels, logs_changes }) }
+        let (channels, own_stalls) = (reach.nodes().map(peer).collect(), Rc::default());
+        let shared = Shared { runtime, dial, identity, reach, channels, logs_changes, own_stalls };
+        Self { shared: Rc::new(shared) }
     }
 
     /// Maintains channels to every other node while the core runs.
@@ -236,6 +239,11 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
     /// The highest feature level that all nodes support; the initial level if any is disconnected.
     pub fn supported_level(&self) -> FeatureLevel {
         FeatureLevel::highest(|level| self.all_support_version(level.message_version()))
+    }
+
+    /// The stalls of this core, which the checks of its channels detect.
+    pub fn own_stalls(&self) -> Rc<OwnStalls> {
+        Rc::clone(&self.shared.own_stalls)
     }
 
     /// The oldest message version in use with a connected node.
@@ -409,6 +417,7 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
         loop {
             next_tick(&self.shared.runtime).await;
             let now = self.shared.runtime.now();
+            self.shared.own_stalls.tick(now);
             for node in self.others() {
                 let is_overdue = self.changes().is_overdue(node, now);
                 for channel in lanes.iter().map(|lane| self.line(node, *lane)) {

@@ -459,6 +459,7 @@ async fn core_main(runtime: CoreRuntime, shared: Arc<Shared>) {
     start_drive_workers(&runner, &formed, &store.for_records(), &shared, peers.as_ref(), &adjusted);
     if let Some(peers) = &peers {
         peers.connect_all(&ChannelKind::ALL);
+        store.sets().disregard_own_stalls(&peers.own_stalls());
         store.payload_io().yield_to_peers(peers.reachability().reply_backlog().clone());
         health::local_changes::start(&store, peers, core == CoreId(0));
     }

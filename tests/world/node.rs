@@ -290,6 +290,7 @@ impl Node {
             let store = Store::with_quorums(mailbox, core.clone(), deployment.clone(), quorums);
             store.sets().start_with_pending(plan.pending_sets);
             if let Some(peers) = &peers {
+                store.sets().disregard_own_stalls(&peers.own_stalls());
                 store.payload_io().yield_to_peers(peers.reachability().reply_backlog().clone());
                 local_changes::start(&store, peers, index == 0);
             }

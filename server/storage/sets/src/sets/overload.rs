@@ -23,6 +23,7 @@ use basalt_engine::units::{DriveIndex, SetIndex};
 use basalt_net::congestion::{ADJUST_INTERVAL, Congestion};
 use basalt_net::latency::{LatencyClass, SMALL_BYTES};
 use basalt_net::mailbox::{BatchInfo, Replies, ReplyObserver};
+use basalt_net::own_stalls::OwnStalls;
 
 use super::ErasureSets;
 use super::query::SendFn;
@@ -44,6 +45,7 @@ const AVERAGED: u32 = 64;
 pub(super) struct SetLoad {
     clock: RuntimeHandle,
     congestion: RefCell<Congestion>,
+    own_stalls: RefCell<Rc<OwnStalls>>,
     /// By ticket.
     waiters: RefCell<BTreeMap<u64, Waiter>>,
     next_ticket: Cell<u64>,
@@ -61,9 +63,9 @@ struct Ticket<'a>(&'a SetLoad, u64);
 
 impl SetLoad {
     pub(super) fn new(clock: RuntimeHandle, drives: usize) -> Rc<Self> {
-        let (waiters, next_ticket, pace) = Default::default();
+        let (own_stalls, waiters, next_ticket, pace) = Default::default();
         let congestion = RefCell::new(Congestion::new(drives));
-        Rc::new(Self { clock, congestion, waiters, next_ticket, pace })
+        Rc::new(Self { clock, congestion, own_stalls, waiters, next_ticket, pace })
     }
 
     pub(super) fn sent(&self, question: &BatchInfo) {
@@ -71,6 +73,9 @@ impl SetLoad {
     }
 
     pub(super) fn answered_at(&self, question: &BatchInfo, drive: DriveIndex, now: Moment) {
+        if self.own_stalls.borrow().has_stalled_since(question.sent, now) {
+            return self.unanswered(question, drive);
+        }
         self.congestion.borrow_mut().answered(drive, question.work, question.sent, now);
         self.wake_for_room();
     }
@@ -156,6 +161,13 @@ impl ReplyObserver for SetLoad {
 }
 
 impl ErasureSets {
+    /// Keeps the requests that were in flight during a stall of this core from counting as congestion.
+    pub fn disregard_own_stalls(&self, stalls: &Rc<OwnStalls>) {
+        for load in &self.state.latencies.loads {
+            load.own_stalls.replace(Rc::clone(stalls));
+        }
+    }
+
     /// Waits until a client's request may begin on `set`. Without a set, it waits for the busiest one.
     pub async fn admit(&self, set: Option<SetIndex>) -> Result<()> {
         let loads = &self.state.latencies.loads;
