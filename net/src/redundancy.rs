@@ -114,10 +114,15 @@ impl FailureDomains {
         if prompt.len() < quorum {
             return None;
         }
-        // A hung drive answers lookups from memory. Waiting for a late drive is the better choice.
-        let without_hung = self.width_on(parity, prompt - states.hung, states);
-        let has_quorum = |width: &Width| width.online.len() >= quorum;
-        without_hung.filter(has_quorum).or_else(|| self.width_on(parity, prompt, states))
+        // A hung drive answers lookups from memory. Waiting for a late or slow drive is the better choice.
+        let without_hung = |states: &DriveStates| {
+            let width = self.width_on(parity, prompt - states.hung, states);
+            width.filter(|width| width.online.len() >= quorum)
+        };
+        let only_hung = DriveStates { slow: states.hung, lagging: DriveSet::EMPTY, ..*states };
+        without_hung(states)
+            .or_else(|| without_hung(&only_hung))
+            .or_else(|| self.width_on(parity, prompt, states))
     }
 
     fn width_on(&self, parity: u8, prompt: DriveSet, states: &DriveStates) -> Option<Width> {
@@ -285,6 +290,7 @@ mod tests {
         let online = |states| round_robin(3, 3).width(1, prompt, &states).map(|it| it.online);
         let states = DriveStates { hung, slow: hung, ..Default::default() };
         assert_eq!(online(DriveStates { lagging: drives(&[2]), ..states }), Some(drives(&[0, 2])));
+        assert_eq!(online(DriveStates { slow: drives(&[1, 2]), ..states }), Some(drives(&[0, 2])));
         assert_eq!(online(DriveStates { failed: drives(&[2]), ..states }), Some(prompt));
     }
 

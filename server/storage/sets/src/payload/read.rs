@@ -495,7 +495,7 @@ impl PayloadReader {
         let wanted = reading.gathered.wanted;
         let needed = usize::from(self.layout.data_shards);
         let began = self.payload_io.runtime().now();
-        let ends = began.plus(DEADLINE);
+        let (ends, asked_first) = (began.plus(DEADLINE), reading.asked.open);
         let (mut since, mut patience) = (began, self.payload_io.sets().late_after(&reading.asked));
         // Shards that are no longer expected, regardless of the state of their drives.
         let mut overdue = ShardSet::EMPTY;
@@ -580,7 +580,7 @@ impl PayloadReader {
                         overdue |= coming;
                     }
                     if waited >= hung_after {
-                        self.payload_io.sets().note_hung_reads(&reading.asked);
+                        self.payload_io.sets().note_hung_reads(&reading.asked, asked_first);
                     }
                     (since, patience) = (now, late_after.max(patience.saturating_mul(LONGER)));
                 }

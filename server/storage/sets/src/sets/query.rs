@@ -332,9 +332,11 @@ impl ErasureSets {
         self.state.latencies.lag(asked.set).waited_again(asked.open, since, repute, now);
     }
 
-    /// Records that the outstanding shards have been awaited for [`HUNG_AFTER`].
-    pub(crate) fn note_hung_reads(&self, asked: &DriveQuery) {
+    /// Records that the outstanding shards have been awaited for [`HUNG_AFTER`]. Writes avoid
+    /// their drives too, if those are among the ones that were asked `first`.
+    pub(crate) fn note_hung_reads(&self, asked: &DriveQuery, first: DriveSet) {
         self.state.latencies.lag(asked.set).hung(asked.open);
+        self.note_hung(asked.set, asked.open & first);
     }
 
     /// Counts a failure for each drive whose reply was unusable.
