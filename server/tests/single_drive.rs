@@ -2,11 +2,13 @@
 //! node serves as soon as it is live, and needs little memory while it is idle.
 
 use std::io::Write;
+use std::net::TcpStream;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use std::{fs, thread};
 
-use basalt_harness::{Cluster, expect_ok, free_address, server_program};
-use basalt_s3_client::Request;
+use basalt_harness::{Client, Cluster, expect_ok, free_address, server_program, text};
+use basalt_s3_client::{Payload, Request};
 
 const TIMEOUT: Duration = Duration::from_secs(300);
 const CLIENTS: usize = 8;
@@ -74,6 +76,42 @@ fn no_request_fails_once_the_node_is_live() {
         } else {
             cluster.kill(0);
         }
+    }
+}
+
+/// Uploads over a new connection each time until the node is gone. Returns the responses that are errors.
+fn upload_until_refused(client: &Client, key: &str, uploads: &AtomicUsize) -> Vec<String> {
+    let mut errors = Vec::new();
+    loop {
+        let mut connection = client.connect(TIMEOUT);
+        let request = connection.sign("PUT", key, &[], Payload::Unsigned(b"x"));
+        match connection.call_raw(&request) {
+            Ok(answer) if answer.status == 200 => drop(uploads.fetch_add(1, Ordering::Relaxed)),
+            Ok(answer) => errors.push(text(&answer.body)),
+            Err(_) if TcpStream::connect(client.address).is_err() => return errors,
+            Err(_) => {}
+        }
+    }
+}
+
+#[test]
+fn a_node_that_stops_does_not_report_its_drive_as_offline() {
+    let mut cluster = new_node("2");
+    for start in 0..4 {
+        cluster.start(&[]);
+        let (client, uploads) = (&cluster.client(0), &AtomicUsize::new(0));
+        client.put(&format!("/bucket-{start}"), b"");
+        thread::scope(|scope| {
+            let uploaders = [0, 1].map(|number| {
+                let key = format!("/bucket-{start}/{number}");
+                scope.spawn(move || upload_until_refused(client, &key, uploads))
+            });
+            cluster.wait_until("uploads", || uploads.load(Ordering::Relaxed) >= 10);
+            cluster.stop(0);
+            for uploader in uploaders {
+                assert_eq!(uploader.join().expect("it ends").first(), None);
+            }
+        });
     }
 }
 

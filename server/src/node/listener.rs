@@ -78,6 +78,8 @@ pub(super) struct CoreListener<F> {
     peers: Option<PeerEndpoint>,
     acceptor: Option<Acceptor>,
     stopped: F,
+    /// Whether the last request has finished. The drives may close from then on, so no client is served.
+    is_drained: Rc<Cell<bool>>,
     /// The connections of peers end when this sender is dropped.
     serves_peers: Rc<Cell<Option<Sender<()>>>>,
     peers_closed: Shared<Receiver<()>>,
@@ -125,6 +127,7 @@ impl<F: Future<Output = ()> + Clone + 'static> CoreListener<F> {
             peers,
             acceptor,
             stopped,
+            is_drained: Rc::default(),
             serves_peers,
             peers_closed,
             balancer,
@@ -191,7 +194,9 @@ impl<F: Future<Output = ()> + Clone + 'static> CoreListener<F> {
         let door = self.clone();
         listener.serve(&self.runtime, move |stream| {
             let from = stream.peer_address().ip();
-            if let Some(slot) = door.clients.serve(from, door.server.is_trusted_proxy(from)) {
+            if !door.is_drained.get()
+                && let Some(slot) = door.clients.serve(from, door.server.is_trusted_proxy(from))
+            {
                 door.runtime.spawn(door.clone().enter_console(Rc::clone(&console), stream, slot));
             }
         });
@@ -243,6 +248,9 @@ impl<F: Future<Output = ()> + Clone + 'static> CoreListener<F> {
         from: IpAddr,
         key_exhausted: impl Future<Output = ()>,
     ) {
+        if self.is_drained.get() {
+            return;
+        }
         let stopped = self.stopped.clone();
         if !slot.is_served() {
             return self.server.turn_away(stream, from, stopped).await;
@@ -298,17 +306,18 @@ impl<F: Future<Output = ()> + Clone + 'static> CoreListener<F> {
         self.serves_peers.take();
     }
 
-    /// Waits for up to [`DRAIN`] until the connections of clients are closed.
+    /// Waits for up to [`DRAIN`] until the connections of clients are closed. Later ones get no response.
     pub(super) async fn drain(&self) {
         let deadline = self.runtime.now().plus(DRAIN);
         while self.clients.count() > 0 {
             if self.runtime.now() >= deadline {
                 let open = self.clients.count();
                 tracing::warn!(open, "closed connections that did not finish in time");
-                return;
+                break;
             }
             self.runtime.sleep(DRAIN_LOOK).await;
         }
+        self.is_drained.set(true);
     }
 }
 
