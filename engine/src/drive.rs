@@ -170,6 +170,7 @@ pub(crate) struct State {
     claims: BTreeMap<Incarnation, OperationId>,
     readers: Readers,
     read_copies: ReadCopyTable,
+    allows_read_copies: bool,
     /// `Some` while a snapshot can be verified.
     departed: Option<snapshot::Departed>,
 }
@@ -256,6 +257,11 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     /// The approximate memory use of the index.
     pub fn index_memory_bytes(&self) -> u64 {
         self.state.borrow().index.memory_bytes()
+    }
+
+    /// Applies the setting `read_copies enable`. While it is off, [`Self::probe`] evicts all copies.
+    pub fn allow_read_copies(&self, is_allowed: bool) {
+        self.state.borrow_mut().allows_read_copies = is_allowed;
     }
 
     /// The free space that holds read copies, in whole segments.

@@ -467,7 +467,7 @@ impl State {
         self.checkpoint_reserve().0.div_ceil(self.segments.segment_length().0) as usize
     }
 
-    fn growth_segments(&self) -> usize {
+    pub(super) fn growth_segments(&self) -> usize {
         let used = (self.segments.capacity().0 - self.segments.free().0)
             / self.segments.segment_length().0;
         // Preallocated space is unavailable to the drive's twin, even to one that is not formatted yet.

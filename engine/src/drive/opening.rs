@@ -57,9 +57,9 @@ const JOURNAL_BLOCKS_MIN: BlockCount = BlockCount(2 << 20 >> 12);
 const SEGMENT_BLOCKS: BlockCount = BlockCount(64 << 20 >> 12);
 /// The minimum segment length, at which one run of a shard (1 MiB of data and its checksum block)
 /// fits with little waste.
-const SEGMENT_BLOCKS_MIN: BlockCount = BlockCount(2 << 20 >> 12);
+pub(super) const SEGMENT_BLOCKS_MIN: BlockCount = BlockCount(2 << 20 >> 12);
 /// The fewest segments with which a drive can be formatted.
-const SEGMENTS_MIN: u64 = 16;
+pub(super) const SEGMENTS_MIN: u64 = 16;
 /// Blocks written at once when the journal is filled with zeros.
 const ZERO_FILL_BLOCKS: BlockCount = BlockCount(256);
 /// Entries replayed per batch. Their index rows are read concurrently.
@@ -463,6 +463,7 @@ impl State {
             claims: BTreeMap::new(),
             readers: Readers::default(),
             read_copies: ReadCopyTable::new(memory_bytes),
+            allows_read_copies: true,
             departed: None,
             superblock,
         }

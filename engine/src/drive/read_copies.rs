@@ -13,6 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::job::Job;
+use super::opening::{SEGMENT_BLOCKS_MIN, SEGMENTS_MIN};
 use super::{Drive, State};
 use crate::buffer::Buffer;
 use crate::error::{Error, Result};
@@ -31,6 +32,9 @@ const CAPACITY_DIVISOR: u64 = 4;
 /// Read copies also occupy at most `headroom / HEADROOM_DIVISOR`, where the headroom is the empty
 /// space available to new objects.
 const HEADROOM_DIVISOR: u64 = 2;
+/// The segments of the shortest length that read copies leave to the second drive of a reshape. Only a
+/// file system below 2 GiB needs them: the spare of a larger one suffices.
+const TWIN_SEGMENTS: u64 = SEGMENTS_MIN + 2;
 /// The size limit of the queue, and therefore of one write.
 const QUEUED_BLOCKS_MAX: BlockCount = BlockCount(256);
 /// How long an offer of training data waits for room in the queue. It holds its connection's credit meanwhile.
@@ -379,11 +383,17 @@ impl State {
     fn read_copy_limits(&self) -> Limits {
         let share = BlockCount(self.segments.capacity().0 / CAPACITY_DIVISOR);
         // A twin cannot take a lent segment back.
-        let headroom = if self.segments.is_shared() { 0 } else { self.headroom().0 };
-        let blocks = share.0.min(headroom / HEADROOM_DIVISOR);
+        let is_allowed = self.allows_read_copies && !self.segments.is_shared();
+        let headroom = if is_allowed { self.headroom().0 } else { 0 };
+        let segment_length = self.segments.segment_length();
+        // The file system gets no space back that the drive has preallocated.
+        let for_twin = TWIN_SEGMENTS * segment_length.min(SEGMENT_BLOCKS_MIN).0
+            + self.growth_segments() as u64 * segment_length.0;
+        let blocks =
+            share.0.min(headroom / HEADROOM_DIVISOR).min(headroom.saturating_sub(for_twin));
         Limits {
-            segments: (blocks / self.segments.segment_length().0) as usize,
-            segment_length: self.segments.segment_length(),
+            segments: (blocks / segment_length.0) as usize,
+            segment_length,
             written_bytes_per_day: share.bytes(),
         }
     }

@@ -1,11 +1,13 @@
 //! Reshapes of nearly full drives, each on its own small file system.
 
+use std::fs;
 use std::io::Write;
+use std::os::unix::fs::MetadataExt;
 use std::process::Command;
 use std::time::Duration;
 
 use basalt_engine::abort_guard::AbortGuard;
-use basalt_harness::{Client, expect_ok};
+use basalt_harness::{Client, Cluster, expect_ok};
 use basalt_s3_client::text_of;
 use serde_json::Value;
 
@@ -14,12 +16,13 @@ use super::{
     restart_alone, status,
 };
 
-/// Gives each directory a file system of 512 MiB while the result lives. Without root the test is skipped.
-fn mount_small(paths: &[String]) -> Option<impl Sized> {
+/// Gives each directory a file system of this size while the result lives. Without root the test is skipped.
+fn mount_small(paths: &[String], mib: u64) -> Option<impl Sized> {
     let mounts =
         AbortGuard::new(move || drop(Command::new("umount").arg("--lazy").args(paths).output()));
+    let size = format!("size={mib}m");
     let mount = |path: &String| {
-        Command::new("mount").args(["-t", "tmpfs", "-o", "size=512m", "none", path]).output()
+        Command::new("mount").args(["-t", "tmpfs", "-o", &size, "none", path]).output()
     };
     if !paths.iter().all(|path| mount(path).is_ok_and(|output| output.status.success())) {
         // This bypasses the capture of a passing test's output.
@@ -40,7 +43,7 @@ fn the_versions_of_one_key_may_exceed_the_free_space() {
     // Each step of the move waits about a minute for the space that the previous one frees.
     let mut cluster = cluster(1).polling(Duration::from_millis(200), 4500);
     let four = directories(&cluster, 1..=4);
-    let Some(_mounts) = mount_small(&four) else { return };
+    let Some(_mounts) = mount_small(&four, 512) else { return };
     restart_alone(&mut cluster, &four[..1]);
     let (client, version) = (cluster.client(0), |number: u64| number.to_le_bytes().repeat(1 << 20));
     client.put("/full", b"");
@@ -77,10 +80,50 @@ fn a_reshape_refuses_no_overwrite_while_its_reserve_is_free() {
     reshape_during_overwrites(75, &[200]);
 }
 
+/// Starts a node with eight small drives, and fills so many percent of them with training data.
+fn fill_with_training_data(cluster: &mut Cluster, drives: &[String], percent: u64) -> Client {
+    restart_alone(cluster, &drives[..8]);
+    let (client, sample) = (cluster.client(0), vec![7; 250_000]);
+    client.put("/samples", b"");
+    client.put("/minio/admin/v3/set-bucket-training?bucket=samples", br#"{"enabled":true}"#);
+    for number in 0..capacity(&client) / 100 * percent / sample.len() as u64 {
+        client.put(&format!("/samples/{number}"), &sample);
+    }
+    client
+}
+
+#[test]
+#[ignore = "slow"]
+fn read_copies_leave_room_for_a_reshape() {
+    let mut cluster = cluster(1).polling(Duration::from_secs(1), 90);
+    let ten = directories(&cluster, 1..=10);
+    let Some(_mounts) = mount_small(&ten, 200) else { return };
+    fill_with_training_data(&mut cluster, &ten, 62);
+    cluster.wait_until("the reshape to be accepted", || reshape(&cluster, "start", &ten).is_ok());
+    cluster.stop(0);
+}
+
+#[test]
+#[ignore = "slow"]
+fn turning_read_copies_off_returns_their_space_to_the_file_system() {
+    let mut cluster = cluster(1).polling(Duration::from_secs(1), 90);
+    let eight = directories(&cluster, 1..=8);
+    let Some(_mounts) = mount_small(&eight, 200) else { return };
+    fill_with_training_data(&mut cluster, &eight, 30);
+    let taken_mib = || {
+        let blocks = |path| fs::metadata(format!("{path}/basalt.data")).unwrap().blocks();
+        eight.iter().map(blocks).sum::<u64>() / 2048
+    };
+    let before = taken_mib();
+    admin(&cluster, 0, &["config", "set", "lake", "read_copies", "enable=off"], &[]).unwrap();
+    cluster.wait_until("the copies' space to be free", || taken_mib() + 100 < before);
+    cluster.stop(0);
+}
+
 fn reshape_during_overwrites(percent_full: u64, statuses: &[u16]) {
     let mut cluster = cluster(1);
     let five = directories(&cluster, 1..=5);
-    let Some(_mounts) = mount_small(&five) else { return };
+    let Some(_mounts) = mount_small(&five, 512) else { return };
     restart_alone(&mut cluster, &five[..4]);
     let client = cluster.client(0);
     let object = |number: usize| number.to_le_bytes().repeat([1_500, 40_000, 300_000][number % 3]);

@@ -552,6 +552,7 @@ impl<B: DriveLocation, R: Runtime> DriveSupervisor<B, R> {
         self.write_format_notice(drive);
         store.sets().learn_stored_level(self.level());
         drive.raise_level(store.sets().level());
+        drive.allow_read_copies(store.payload_io().has_read_copies());
         match self.probe(drive, stalls).await {
             Ok(()) if drive.damaged().is_some() => self.recover_damaged(drive, store, grace_period),
             Ok(()) if self.rollback.is_out_of_date() => {

@@ -86,7 +86,7 @@ pub fn qualifies(layout: &Layout) -> bool {
 }
 
 impl PayloadIo {
-    /// Applies the setting `read_copies enable`. Existing copies are evicted when they are idle.
+    /// Applies the setting `read_copies enable`. The supervisors pass it on to their drives.
     pub fn enable_read_copies(&self, is_enabled: bool) {
         self.state.read_copies.is_enabled.set(is_enabled);
     }
