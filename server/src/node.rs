@@ -64,7 +64,7 @@ use basalt_engine::runtime::core_queue::{CoreReceiver, Outbox, outbox};
 use basalt_engine::runtime::huge_pages::{HugePages, LoadWatch};
 use basalt_engine::runtime::signals::Signals;
 use basalt_engine::runtime::{CoreId, CoreRuntime, Options, start};
-use basalt_engine::seam::Spawn;
+use basalt_engine::seam::{Clock, Spawn};
 use basalt_http::server;
 use basalt_net::cores::{CoreMailbox, Envelope, Owners};
 use basalt_net::link::frames_sent;
@@ -464,7 +464,7 @@ async fn core_main(runtime: CoreRuntime, shared: Arc<Shared>) {
         health::local_changes::start(&store, peers, core == CoreId(0));
     }
     doubts::watch_clock(&store, &shared);
-    let stopping =
+    let mut stopping =
         CoreShutdown::new(&runtime, shared.stops.clone(), inlets.stop, shared.config.cores);
     let stopped = stopping.begun();
     let pages = MetricPages::new(
@@ -592,8 +592,10 @@ async fn core_main(runtime: CoreRuntime, shared: Arc<Shared>) {
     stopped.await;
     last.freeze(false);
     // Other nodes go on writing to these drives meanwhile.
-    let shards = local_drives::drain(&hosts);
-    futures_util::join!(shards, join_all(door.iter().map(CoreListener::drain)));
+    let (shards, began) = (local_drives::drain(&hosts), runtime.now());
+    futures_util::join!(shards, join_all(door.iter().map(|door| door.drain(began))));
+    stopping.await_others().await;
+    join_all(door.iter().map(|door| door.close_to_clients(began))).await;
     if core == CoreId(0) {
         services::store_sessions(&last, &gathering).await;
     }

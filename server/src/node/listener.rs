@@ -14,7 +14,7 @@ use basalt_engine::runtime::CoreRuntime;
 use basalt_engine::runtime::balancer::{ConnectionBalancer, ConnectionHandoff};
 use basalt_engine::runtime::core_queue::CoreReceiver;
 use basalt_engine::runtime::net::{Listener, TcpStream, zero_copy};
-use basalt_engine::seam::{Clock, Spawn};
+use basalt_engine::seam::{Clock, Moment, Spawn};
 use basalt_http::console::Console;
 use basalt_http::server::Server;
 use basalt_net::node::NodeIndex;
@@ -78,8 +78,8 @@ pub(super) struct CoreListener<F> {
     peers: Option<PeerEndpoint>,
     acceptor: Option<Acceptor>,
     stopped: F,
-    /// Whether the last request has finished. The drives may close from then on, so no client is served.
-    is_drained: Rc<Cell<bool>>,
+    /// Whether the drives are about to close, so that no new client is served.
+    is_closed_to_clients: Rc<Cell<bool>>,
     /// The connections of peers end when this sender is dropped.
     serves_peers: Rc<Cell<Option<Sender<()>>>>,
     peers_closed: Shared<Receiver<()>>,
@@ -127,7 +127,7 @@ impl<F: Future<Output = ()> + Clone + 'static> CoreListener<F> {
             peers,
             acceptor,
             stopped,
-            is_drained: Rc::default(),
+            is_closed_to_clients: Rc::default(),
             serves_peers,
             peers_closed,
             balancer,
@@ -194,7 +194,7 @@ impl<F: Future<Output = ()> + Clone + 'static> CoreListener<F> {
         let door = self.clone();
         listener.serve(&self.runtime, move |stream| {
             let from = stream.peer_address().ip();
-            if !door.is_drained.get()
+            if !door.is_closed_to_clients.get()
                 && let Some(slot) = door.clients.serve(from, door.server.is_trusted_proxy(from))
             {
                 door.runtime.spawn(door.clone().enter_console(Rc::clone(&console), stream, slot));
@@ -248,7 +248,7 @@ impl<F: Future<Output = ()> + Clone + 'static> CoreListener<F> {
         from: IpAddr,
         key_exhausted: impl Future<Output = ()>,
     ) {
-        if self.is_drained.get() {
+        if self.is_closed_to_clients.get() {
             return;
         }
         let stopped = self.stopped.clone();
@@ -306,18 +306,21 @@ impl<F: Future<Output = ()> + Clone + 'static> CoreListener<F> {
         self.serves_peers.take();
     }
 
-    /// Waits for up to [`DRAIN`] until the connections of clients are closed. Later ones get no response.
-    pub(super) async fn drain(&self) {
-        let deadline = self.runtime.now().plus(DRAIN);
-        while self.clients.count() > 0 {
-            if self.runtime.now() >= deadline {
-                let open = self.clients.count();
-                tracing::warn!(open, "closed connections that did not finish in time");
-                break;
-            }
+    /// Waits until the connections of clients are closed, for up to [`DRAIN`] after the stop `began`.
+    pub(super) async fn drain(&self, began: Moment) {
+        while self.clients.count() > 0 && self.runtime.now().since(began) < DRAIN {
             self.runtime.sleep(DRAIN_LOOK).await;
         }
-        self.is_drained.set(true);
+    }
+
+    /// As [`Self::drain`], but new clients get no response from now on.
+    pub(super) async fn close_to_clients(&self, began: Moment) {
+        self.is_closed_to_clients.set(true);
+        self.drain(began).await;
+        let open = self.clients.count();
+        if open > 0 {
+            tracing::warn!(open, "closed connections that did not finish in time");
+        }
     }
 }
 

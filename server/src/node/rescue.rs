@@ -9,6 +9,7 @@ use basalt_cluster::health::{Health, HealthResponse};
 use basalt_engine::runtime::CoreRuntime;
 use basalt_engine::runtime::balancer::ConnectionBalancer;
 use basalt_engine::runtime::signals::Signals;
+use basalt_engine::seam::Clock;
 use basalt_engine::seam::Spawn;
 use basalt_http::server::{NodeServices, Server, ServerSettings};
 use basalt_notify::webhook::CoreShare;
@@ -76,6 +77,6 @@ pub(crate) fn listen<'a>(
     Ok(async move {
         signals.arrived(runtime).await;
         drop(stop);
-        listener.drain().await;
+        listener.close_to_clients(runtime.now()).await;
     })
 }

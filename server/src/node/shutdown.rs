@@ -1,9 +1,10 @@
 //! Coordinates shutdown between the cores of a node.
 //!
 //! Invariant: no core closes its drives before every core has finished its requests, which may need
-//! them.
+//! them. The cores wait for each other twice, because they serve new clients until the first wait ends.
 
 use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
 
 use basalt_engine::runtime::core_queue::{CoreReceiver, Outbox, outbox};
 use basalt_engine::runtime::{CoreId, CoreRuntime};
@@ -14,13 +15,15 @@ use futures_util::future::{FutureExt, Shared};
 #[derive(Clone, Copy)]
 pub(super) enum Stop {
     Begun,
-    /// One more core has finished its requests.
+    /// One more core has begun to wait for the others.
     Finished,
 }
 
+const WAITS: usize = 2;
+
 /// Creates queues with capacity for all shutdown messages.
 pub(super) fn queues(cores: u16) -> (Outbox<Stop>, Vec<CoreReceiver<Stop>>) {
-    outbox(cores, 1 + usize::from(cores))
+    outbox(cores, 1 + WAITS * usize::from(cores))
 }
 
 /// One core's shutdown state. Its receivers complete when their senders are dropped.
@@ -28,7 +31,8 @@ pub(super) struct CoreShutdown {
     outbox: Outbox<Stop>,
     cores: u16,
     begun: Shared<Receiver<()>>,
-    finished: Receiver<()>,
+    /// One for each remaining wait.
+    finished: VecDeque<Receiver<()>>,
 }
 
 impl CoreShutdown {
@@ -38,13 +42,17 @@ impl CoreShutdown {
         inlet: CoreReceiver<Stop>,
         cores: u16,
     ) -> Self {
-        let ((begin, begun), (finish, finished)) = (oneshot::channel(), oneshot::channel());
-        let [begin, finish] = [begin, finish].map(|sender| RefCell::new(Some(sender)));
+        let (begin, begun) = oneshot::channel();
+        let (finish, finished): (VecDeque<_>, _) = (0..WAITS).map(|_| oneshot::channel()).unzip();
+        let (begin, finish) = (RefCell::new(Some(begin)), RefCell::new(finish));
         let serving = Cell::new(cores);
         inlet.attach(runtime, move |stop| match stop {
             Stop::Begun => drop(begin.take()),
             Stop::Finished if serving.get() > 1 => serving.update(|cores| cores - 1),
-            Stop::Finished => drop(finish.take()),
+            Stop::Finished => {
+                serving.set(cores);
+                finish.borrow_mut().pop_front();
+            }
         });
         Self { outbox, cores, begun: begun.shared(), finished }
     }
@@ -54,9 +62,9 @@ impl CoreShutdown {
     }
 
     /// This core has finished its requests. Waits until all have.
-    pub(super) async fn await_others(self) {
+    pub(super) async fn await_others(&mut self) {
         broadcast_stop(&self.outbox, self.cores, Stop::Finished);
-        self.finished.map(drop).await;
+        self.finished.pop_front().expect("a core waits only twice").map(drop).await;
     }
 }
 

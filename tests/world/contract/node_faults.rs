@@ -92,14 +92,17 @@ pub fn run_with(seed: u64, tamper: Option<Rc<dyn Tamper>>) -> Ran {
     })
 }
 
-/// Nodes freeze or lose power, and drives hang, while all clients read and write one key.
+/// Nodes freeze or lose power, and finally a drive hangs, while all clients read and write one key.
 pub fn run_contended(seed: u64) -> Ran {
     run_on_shape(seed, &SHAPES, None, async |cluster, mut prng| {
         let mut clients = Clients::new(cluster, 6 + prng.index(11));
         clients.draw = Request::draw_contended;
         let nodes = cluster.machine.nodes();
-        for node in (0..nodes).cycle().skip(prng.index(nodes)).take(FAULTS_PER_RUN) {
-            let fault = [Fault::Freeze, Fault::PowerCut, Fault::HungDrive][prng.index(3)];
+        for (round, node) in (0..=FAULTS_PER_RUN).zip((0..nodes).cycle().skip(prng.index(nodes))) {
+            let fault = match round {
+                FAULTS_PER_RUN => Fault::HungDrive,
+                _ => [Fault::Freeze, Fault::PowerCut][prng.index(2)],
+            };
             let outage = async {
                 cluster.pass(Duration::from_millis(100)).await;
                 fail(cluster, &clients, &mut prng, fault, node).await;
@@ -111,7 +114,7 @@ pub fn run_contended(seed: u64) -> Ran {
         }
         clients.tolerate(Tolerance::default());
         clients.read_all().await;
-        Ran { operations: clients.requests.get(), ..cluster.ran(FAULTS_PER_RUN as u64) }
+        Ran { operations: clients.requests.get(), ..cluster.ran(FAULTS_PER_RUN as u64 + 1) }
     })
 }
 

@@ -315,7 +315,7 @@ pub(crate) const SUBSYSTEMS: &[Subsystem] = &[
     Subsystem {
         name: READ_COPIES,
         description: "whole copies of small objects that are read repeatedly, in the drives' free space",
-        settings: &[here("enable", "on", "off neither writes nor uses read copies").of(Switch)],
+        settings: &[here("enable", "on", "off drops the read copies, and makes no more").of(Switch)],
     },
     Subsystem {
         name: "identity_openid",

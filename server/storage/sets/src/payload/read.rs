@@ -48,6 +48,8 @@ const FIRST_BYTES: usize = 1 << 20;
 const LONGER: u32 = 4;
 /// After this long a window fails.
 const DEADLINE: Duration = Duration::from_secs(20);
+/// A timer that is later than this shows that the process was paused, which says nothing about the drives.
+const TIMER_DELAY_MAX: Duration = Duration::from_millis(250);
 
 /// Counts the windows read, and those that needed reconstruction.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
@@ -495,7 +497,9 @@ impl PayloadReader {
         let wanted = reading.gathered.wanted;
         let needed = usize::from(self.layout.data_shards);
         let began = self.payload_io.runtime().now();
-        let (ends, asked_first) = (began.plus(DEADLINE), reading.asked.open);
+        let ends = began.plus(DEADLINE);
+        // The drives that have had all the time since then to reply.
+        let mut suspects = reading.asked.open;
         let (mut since, mut patience) = (began, self.payload_io.sets().late_after(&reading.asked));
         // Shards that are no longer expected, regardless of the state of their drives.
         let mut overdue = ShardSet::EMPTY;
@@ -554,6 +558,9 @@ impl PayloadReader {
             let until = if since < hung_at { until.min(hung_at) } else { until };
             let answer = self.payload_io.sets().next_answer(&mut reading.asked, until).await;
             let now = self.payload_io.runtime().now();
+            if now.since(until) > TIMER_DELAY_MAX {
+                suspects = DriveSet::EMPTY;
+            }
             match answer {
                 Some((drive, reply)) => self.take(reading, drive, reply),
                 None if now >= ends && self.payload_io.sets().is_overloaded(self.set()) => {
@@ -580,7 +587,7 @@ impl PayloadReader {
                         overdue |= coming;
                     }
                     if waited >= hung_after {
-                        self.payload_io.sets().note_hung_reads(&reading.asked, asked_first);
+                        self.payload_io.sets().note_hung_reads(&reading.asked, suspects);
                     }
                     (since, patience) = (now, late_after.max(patience.saturating_mul(LONGER)));
                 }

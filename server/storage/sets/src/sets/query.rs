@@ -333,10 +333,10 @@ impl ErasureSets {
     }
 
     /// Records that the outstanding shards have been awaited for [`HUNG_AFTER`]. Writes avoid
-    /// their drives too, if those are among the ones that were asked `first`.
-    pub(crate) fn note_hung_reads(&self, asked: &DriveQuery, first: DriveSet) {
+    /// their drives too, if those are among the `suspects`.
+    pub(crate) fn note_hung_reads(&self, asked: &DriveQuery, suspects: DriveSet) {
         self.state.latencies.lag(asked.set).hung(asked.open);
-        self.note_hung(asked.set, asked.open & first);
+        self.note_hung(asked.set, asked.open & suspects);
     }
 
     /// Counts a failure for each drive whose reply was unusable.
@@ -495,14 +495,14 @@ impl ErasureSets {
                     let late = asked.sent.plus(self.hedge_delay(set, asked.work));
                     until = WaitUntil::OthersAreAsked(late, others);
                 }
-                Step::SendMore(requests) => {
-                    asked.add(ask(requests));
-                    until = WaitUntil::Answered(self.runtime().now().plus(STEP_DEADLINE));
-                }
-                Step::SendOptional(requests) => {
+                Step::SendOptional(requests) if !self.is_overloaded(set) => {
                     asked.add(ask(requests));
                     until = WaitUntil::Answered(self.runtime().now().plus(STEP_DEADLINE))
                         .unless_hung(asked.open, self.hung_at(set, asked.open, asked.sent));
+                }
+                Step::SendMore(requests) | Step::SendOptional(requests) => {
+                    asked.add(ask(requests));
+                    until = WaitUntil::Answered(self.runtime().now().plus(STEP_DEADLINE));
                 }
                 Step::Linger => {
                     if let WaitUntil::Answered(limit) | WaitUntil::Hung { limit, .. } = until {
