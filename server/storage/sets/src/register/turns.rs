@@ -17,6 +17,7 @@ use basalt_engine::seam::{Clock, Moment, Random};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::turn_queue::Grant;
 use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex, Slot};
+use futures_util::future::join;
 
 use super::Registers;
 use super::head::KeyRead;
@@ -28,6 +29,7 @@ use crate::sets::query::HUNG_AFTER;
 const RACES_DEADLINE: Duration = Duration::from_secs(60);
 /// How long a key counts as contended after a write has met another.
 const CONTENTION_LASTS: Duration = Duration::from_secs(1);
+const FIND_HUNG_DRIVES_AFTER: Duration = Duration::from_millis(200);
 
 /// When each key was last seen contended.
 pub(super) type ContendedKeys = Lru<Key, Moment, 256>;
@@ -144,9 +146,20 @@ impl Turn<'_> {
         Ok(read)
     }
 
+    /// The writer ahead may be waiting for a hung drive. This core learns of that drive meanwhile,
+    /// or the writers of each core would wait for it one after another.
+    async fn queue(&mut self, deadline: Moment) -> ControlFlow<()> {
+        let (registers, set, key) = (self.registers, self.set, self.key);
+        let mut turn = Box::pin(self.ask_for_turn(deadline));
+        match registers.runtime().timeout(FIND_HUNG_DRIVES_AFTER, turn.as_mut()).await {
+            Some(outcome) => outcome,
+            None => join(turn, Box::pin(registers.sets().find_hung_drives(set, key))).await.0,
+        }
+    }
+
     /// Returns without the turn at the deadline, or if no drive keeps a queue. Breaks if the write
     /// has been replaced.
-    async fn queue(&mut self, deadline: Moment) -> ControlFlow<()> {
+    async fn ask_for_turn(&mut self, deadline: Moment) -> ControlFlow<()> {
         let may_share = self.may_share;
         self.grant = None;
         let (sets, clock, set) = (self.registers.sets(), self.registers.runtime(), self.set);

@@ -8,6 +8,7 @@ use basalt_engine::request::{Digest, Refusal, Reply, Request};
 use basalt_engine::seam::Clock;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Epoch, Key, SetIndex};
+use basalt_net::mailbox::Mailbox;
 
 use super::ErasureSets;
 use super::maps::MAPS_MAX;
@@ -54,6 +55,22 @@ impl ErasureSets {
             self.note_hung(set, open);
         }
         has_enough
+    }
+
+    /// Finds out which drives hang while they store the latest change of `key`, and records them.
+    pub(crate) async fn find_hung_drives(&self, set: SetIndex, key: &Key) {
+        if self.is_overloaded(set) {
+            return;
+        }
+        // A drive sends a digest only once that state is durable.
+        let request = Request::Digest { key: key.clone(), payload: false };
+        let (all, quorum) = (DriveSet::all(self.drive_count(set)), self.quorums(set).accept);
+        let mut replies = 0;
+        let mut take = |_, _| {
+            replies += 1;
+            if replies < quorum { Gathered::TooFew } else { Gathered::Enough }
+        };
+        self.gather(set, <dyn Mailbox>::send, (all, &request), STEP_DEADLINE, &mut take).await;
     }
 
     /// Sends a request to each of `drives`, and returns the replies that arrive `within` that time.
