@@ -289,7 +289,16 @@ impl<'a> Shards<'a> {
             if open.is_empty() {
                 break;
             }
-            if self.can_do_with(self.alive() - open) {
+            let others = self.alive() - open;
+            if self.can_do_with(others) {
+                // Unreachable drives were asked again only because the write needed some of them.
+                let complete = self.recipients.complete(others);
+                if open.is_subset(sent.unreached)
+                    && sets.failure_domains(self.set).protect(self.layout, complete)
+                {
+                    self.recipients.remove(open);
+                    break;
+                }
                 let hung_at = sets.hung_at(self.set, open, began);
                 // The first such time replaces the timeout, which congestion may have extended.
                 let limit = deadline.plus(sets.timeout(self.set, timeout) - timeout);
