@@ -50,7 +50,7 @@ const LONGER: u32 = 4;
 const DEADLINE: Duration = Duration::from_secs(20);
 /// A timer that is later than this shows that the process was paused, which says nothing about the drives.
 const TIMER_DELAY_MAX: Duration = Duration::from_millis(250);
-/// After this wait for the last shards, a read gives up a payload that other drives have freed.
+/// After this wait for unresponsive drives, a read gives up a payload that other drives have freed.
 const FREED_CHECK_AFTER: Duration = Duration::from_millis(100);
 
 /// Counts the windows read, and those that needed reconstruction.
@@ -591,11 +591,12 @@ impl PayloadReader {
                     if waited >= hung_after {
                         self.payload_io.sets().note_hung_reads(&reading.asked, suspects);
                     }
-                    let lacked = reading.away & reading.answered;
+                    let (sets, lacked) = (self.payload_io.sets(), reading.away & reading.answered);
                     if waited >= FREED_CHECK_AFTER
                         && !lacked.is_empty()
                         && !self.turn.has_begun
-                        && !self.payload_io.sets().is_overloaded(self.set())
+                        && reading.asked.open.is_subset(sets.unresponsive_drives(self.set()))
+                        && !sets.is_overloaded(self.set())
                         && self.is_being_freed(lacked).await
                     {
                         return Err(unreadable);
