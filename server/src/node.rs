@@ -600,6 +600,7 @@ async fn core_main(runtime: CoreRuntime, shared: Arc<Shared>) {
         services::store_sessions(&last, &gathering).await;
     }
     last.settle_webhooks().await;
+    last.store().registers().await_certificates().await;
     stopping.await_others().await;
     door.iter().for_each(CoreListener::close_to_peers);
     local_drives::close(&hosts).await;

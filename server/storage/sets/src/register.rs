@@ -27,6 +27,7 @@ use routing::AssignmentCache;
 use skipped::SkipWarnings;
 use version_cache::VersionCache;
 
+mod acknowledged_write;
 pub(crate) mod bucket_confirmation;
 mod bucket_lookup;
 pub mod bucket_record;
@@ -86,6 +87,8 @@ pub struct RegisterState {
     skip_warnings: SkipWarnings,
     contended_keys: RefCell<turns::ContendedKeys>,
     shared_writes: turns::SharedWrites,
+    /// Decided writes whose certificate has not been sent to the drives yet.
+    uncertified_writes: Cell<u32>,
 }
 
 impl RegisterState {
@@ -109,6 +112,7 @@ impl RegisterState {
             skip_warnings: SkipWarnings::default(),
             contended_keys: RefCell::default(),
             shared_writes: turns::SharedWrites::default(),
+            uncertified_writes: Cell::default(),
         })
     }
 }

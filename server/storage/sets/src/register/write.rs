@@ -11,7 +11,6 @@ use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, PayloadId, SetIndex, Slot};
 use basalt_net::effect::Effect;
-use basalt_net::exchange::Exchange;
 use basalt_net::lookup::FoundHead;
 use basalt_net::proposer::{ProposalError, Value};
 use basalt_net::reader::Head;
@@ -27,7 +26,6 @@ use crate::api::{Condition, Versioning};
 use crate::error::{Error, Result};
 use crate::format::overflow;
 use crate::sets::maps::MAPS_MAX;
-use crate::sets::query::{DriveQuery, HEDGE_DELAY_MAX, STEP_DEADLINE};
 use crate::sets::uncommitted::UncommittedPayloads;
 
 /// A write rereads its key after this long, since the generation may have changed unnoticed. It is
@@ -489,47 +487,6 @@ impl Registers {
             }
             Err(Error::Busy)
         })
-    }
-
-    /// Waits for the remaining drives, then sends the certificate to all. If only drives known to
-    /// be slow or failing are late, the others get it early: until they have it, every read of the
-    /// key must ask all drives.
-    fn spread_certificate<J>(
-        &self,
-        set: SetIndex,
-        key: Key,
-        record: Record,
-        mut update: Update<J>,
-        mut asked: DriveQuery,
-    ) where
-        J: Fn(Option<&Head>) -> WriteIntent + 'static,
-    {
-        let this = self.clone();
-        self.runtime().spawn(async move {
-            // There is no certificate if a takeover of the log decided the record.
-            let Some(certificate) = update.certificate() else { return };
-            let start = this.runtime().now();
-            for wait in [HEDGE_DELAY_MAX, STEP_DEADLINE] {
-                while !update.everywhere() {
-                    let next = this.sets().next_answer(&mut asked, start.plus(wait)).await;
-                    let Some((drive, reply)) = next else { break };
-                    update.on_reply(drive, reply);
-                }
-                let only_backed_off =
-                    !asked.open.is_empty() && asked.open.is_subset(this.sets().backed_off(set));
-                if wait == HEDGE_DELAY_MAX && only_backed_off {
-                    this.sets().certify_in_background(set, key.clone(), certificate);
-                }
-            }
-            this.sets()
-                .certify_written(set, &key, certificate, &record, update.complete_on())
-                .await;
-            if update.met_closed()
-                && let Err(error) = this.reopen_bucket(&key).await
-            {
-                tracing::debug!(set = set.0, ?key, %error, "drives still refuse the bucket");
-            }
-        });
     }
 }
 
