@@ -301,6 +301,12 @@ impl<J: Fn(Option<&Head>) -> WriteIntent> Update<J> {
         (slot, &self.own.record)
     }
 
+    /// The certificate of the head that the record follows.
+    pub fn base(&self) -> Option<Certificate> {
+        let (slot, record) = self.head.as_ref()?;
+        Some(Certificate { slot: *slot, operation: record.operation() })
+    }
+
     /// The operation of the record that is to be written.
     pub fn operation(&self) -> OperationId {
         self.own.record.operation()
@@ -391,10 +397,7 @@ impl<J: Fn(Option<&Head>) -> WriteIntent> Update<J> {
         // After a lost race, contention is likely, so a classic round avoids another collision.
         let fast = self.fast && self.slots_tried == u32::from(self.is_bridging);
         self.slots_tried += 1;
-        let base = self
-            .head
-            .as_ref()
-            .map(|(slot, record)| Certificate { slot: *slot, operation: record.operation() });
+        let base = self.base();
         let NextSlot { slot, needs_bridge } =
             generation::next(&self.key, self.head.as_ref(), self.generation);
         self.is_bridging = needs_bridge;

@@ -12,6 +12,7 @@ use basalt_net::update::{Outcome, RereadOutcome, Update, WriteIntent};
 
 use super::Registers;
 use super::moved_write::MovedWrite;
+use super::slot::Winner;
 use crate::error::{Error, Result};
 use crate::sets::maps::MAPS_MAX;
 use crate::sets::query::{DriveQuery, Waiter};
@@ -109,10 +110,39 @@ impl Registers {
                 context = self.proposal_context(set, key).await?;
             }
             self.confirm_bucket(set, key, update.proposed().1).await?;
-            self.claim(set, (key, update.proposed().1), uncommitted, context.epoch).await?;
+            let claimed = self.claim(set, (key, update.proposed().1), uncommitted, context.epoch);
+            if let Err(error) = claimed.await {
+                return match Box::pin(self.effect_without_payload(set, key, update)).await {
+                    Effect::Done => ends(Outcome::Written(slot)),
+                    Effect::NotDone => ends(Outcome::Ended(ProposalError::OtherGeneration)),
+                    Effect::Unknown => Err(error),
+                };
+            }
             update.resume(context);
             waiter = Waiter::Insistent;
         }
         Err(Error::Busy)
+    }
+
+    /// The effect of a write that cannot resume because drives lack its payload. They free it when
+    /// another proposer has decided the record and a later write has replaced it.
+    async fn effect_without_payload<J: Fn(Option<&Head>) -> WriteIntent>(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        update: &Update<J>,
+    ) -> Effect {
+        let (slot, record) = update.proposed();
+        if update.short_of_shards().is_none() {
+            match self.winner(set, key, slot, update.base()).await {
+                Ok(Winner::Is(operation)) if operation == record.operation() => {}
+                Ok(Winner::Is(_)) => return Effect::NotDone,
+                Ok(Winner::Nobody | Winner::Forgotten) | Err(_) => return Effect::Unknown,
+            }
+        }
+        match self.may_acknowledge(set, key, (slot, record), update.has_copy()).await {
+            true => Effect::Done,
+            false => Effect::Unknown,
+        }
     }
 }

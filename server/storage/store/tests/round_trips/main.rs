@@ -4,6 +4,7 @@
 mod contention;
 mod get;
 mod hung_drive;
+mod new_maps;
 mod put;
 mod read_copies;
 mod set;
