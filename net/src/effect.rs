@@ -1,7 +1,7 @@
 //! Decides what a write reports: done, not done or unknown. The code that awaits drives only gathers
 //! the facts for these functions.
 //!
-//! Invariant (I19 of docs/internals/protocol.md): a write that is reported as not done is in no log,
+//! Invariant (I21 of docs/internals/protocol.md): a write that is reported as not done is in no log,
 //! and never will be. A failure therefore reports the write's [`Effect`] at that moment, whatever its
 //! cause was.
 

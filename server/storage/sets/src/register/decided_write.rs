@@ -31,7 +31,7 @@ impl Registers {
     }
 
     /// Whether later records have ended the version, or given it other payloads.
-    async fn is_replaced(
+    pub(super) async fn is_replaced(
         &self,
         set: SetIndex,
         key: &Key,

@@ -140,9 +140,6 @@ impl Registers {
                 Ok(Winner::Nobody | Winner::Forgotten) | Err(_) => return Effect::Unknown,
             }
         }
-        match self.may_acknowledge(set, key, (slot, record), update.has_copy()).await {
-            true => Effect::Done,
-            false => Effect::Unknown,
-        }
+        Effect::of_decided(false, self.is_replaced(set, key, slot, record).await == Ok(true))
     }
 }
