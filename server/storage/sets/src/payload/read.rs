@@ -593,7 +593,6 @@ impl PayloadReader {
                     }
                     let (sets, lacked) = (self.payload_io.sets(), reading.away & reading.answered);
                     if waited >= FREED_CHECK_AFTER
-                        && !lacked.is_empty()
                         && !self.turn.has_begun
                         && reading.asked.open.is_subset(sets.unresponsive_drives(self.set()))
                         && !sets.is_overloaded(self.set())
@@ -607,12 +606,14 @@ impl PayloadReader {
         }
     }
 
-    /// Whether the drives that lack these shards have a later record of the key. Drives free a payload one by one.
+    /// Whether drives lack these shards because the key has a later record. Drives free a payload one by one.
     /// A read that has begun cannot turn to that record, and its payload is kept.
     async fn is_being_freed(&self, lacked: ShardSet) -> bool {
         let drives = lacked.iter().map(|shard| self.layout.drive_of(shard)).collect();
         let sets = self.payload_io.sets();
-        Box::pin(sets.is_superseded((self.set(), drives), &self.key, self.layout.payload)).await
+        !lacked.is_empty()
+            && Box::pin(sets.is_superseded((self.set(), drives), &self.key, self.layout.payload))
+                .await
     }
 
     /// Requests `more` shards, and again those of which too little was requested to rebuild `lacking`.

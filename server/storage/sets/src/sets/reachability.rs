@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use basalt_engine::record::{Layout, PayloadForm, Record};
-use basalt_engine::request::{Reply, Request};
+use basalt_engine::request::{Reply, Request, SlotDigest};
+use basalt_engine::seam::Clock;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{Key, PayloadId, SetIndex};
 use basalt_net::mailbox::Mailbox;
@@ -40,6 +41,19 @@ pub(crate) fn by_set(payloads: impl Iterator<Item = Layout>) -> BTreeMap<SetInde
     by_set
 }
 
+/// Whether the highest certified of these `slots` has a record, and no record from there on can need `payload`.
+fn has_ended(slots: &[SlotDigest], payload: PayloadId) -> bool {
+    let decided = slots.iter().filter(|it| it.certified && it.accepted.is_some());
+    let Some(head) = decided.map(|it| it.slot).max() else { return false };
+    let from_head = slots.iter().filter(|it| it.slot >= head);
+    from_head.filter_map(|it| it.accepted.as_ref()).all(|(_, record)| {
+        // A record with a manifest does not name its parts, and earlier versions keep their payloads.
+        record.form() != PayloadForm::Manifest
+            && record.lineage().is_none()
+            && record.payloads().all(|layout| layout.payload != payload)
+    })
+}
+
 impl ErasureSets {
     /// Whether k shards of each of the record's payloads are durable on drives that answer.
     pub async fn is_within_reach(&self, record: &Record) -> bool {
@@ -51,27 +65,29 @@ impl ErasureSets {
         self.have(by_set(record.payloads()), Probe::HoldsOnline, Redundancy::Readable).await
     }
 
-    /// Whether the newest record that one of `drives` has of `key` does not use `payload`. That record may be
-    /// undecided, so the result can only say that a wait for the payload is probably useless.
+    /// Whether a later decided record of `key` has replaced the one that uses `payload`. That takes a read quorum: a
+    /// drive that is `lacking` its shard may have freed it, or may have missed the write and hold an earlier record.
     pub(crate) async fn is_superseded(
         &self,
-        (set, drives): (SetIndex, DriveSet),
+        (set, mut lacking): (SetIndex, DriveSet),
         key: &Key,
         payload: PayloadId,
     ) -> bool {
-        let request = || Request::Digest { key: key.clone(), payload: false };
-        let replies = self.poll(set, drives, LAST_RESORT, request).await;
-        let slots = replies.iter().flat_map(|(_, reply)| match reply {
-            Reply::Digest(digest) => &digest.slots[..],
-            _ => &[],
-        });
-        let records = slots.filter_map(|it| Some((it.slot, &it.accepted.as_ref()?.1)));
-        records.max_by_key(|(slot, _)| *slot).is_some_and(|(_, record)| {
-            // A record with a manifest does not name its parts, and earlier versions keep their payloads.
-            record.form() != PayloadForm::Manifest
-                && record.lineage().is_none()
-                && record.payloads().all(|layout| layout.payload != payload)
-        })
+        let request = |drive| (drive, Request::Digest { key: key.clone(), payload: false });
+        let drives = DriveSet::all(self.drive_count(set));
+        let mut replies = self.mailbox().send(set, drives.iter().map(request).collect());
+        let deadline = self.runtime().now().plus(LAST_RESORT);
+        let (mut slots, mut missing) = (Vec::new(), self.quorums(set).read);
+        while (missing > 0 || !lacking.is_empty())
+            && let Some((drive, reply)) = self.next_before(&mut replies, deadline).await
+        {
+            lacking.remove(drive);
+            if let Reply::Digest(digest) = reply {
+                missing = missing.saturating_sub(self.is_voting(set, drive).into());
+                slots.extend(digest.slots);
+            }
+        }
+        missing == 0 && has_ended(&slots, payload)
     }
 
     /// As [`Self::is_within_reach`], for these payloads.

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::{Clock, Random};
 use basalt_engine::sim::{Latency, check_seeds, scaled};
 use basalt_sets::api::{Body, Condition};
@@ -10,7 +11,7 @@ use basalt_store::{Error, Span, Store};
 use bytes::Bytes;
 use futures_util::future::{join, join_all};
 
-use crate::set::{BUCKET, Set, on_set_of, put, try_put};
+use crate::set::{BUCKET, Set, get, on_set_of, put, try_put};
 
 const KEYS: [&str; 4] = ["a", "b", "c", "d"];
 const CLIENTS_PER_KEY: usize = 3;
@@ -79,4 +80,34 @@ fn requests_succeed_when_a_drive_starts_to_hang() {
             .await;
         });
     });
+}
+
+#[test]
+fn a_read_waits_for_a_slow_drive_although_another_has_only_the_previous_version() {
+    for (seed, bytes) in (0..8).zip([9000, 140_000].into_iter().cycle()) {
+        on_set_of(4, seed, async move |set, store| {
+            let offline = || Reply::Failed(basalt_engine::Error::Unavailable { reason: "offline" });
+            put(&store, "a", &set.random_body(bytes)).await;
+            set.inject(async move |index, drive, request| match (index.0, &request) {
+                (0, Request::Digest { .. }) | (1.., _) => drive.handle(request).await,
+                _ => offline(),
+            });
+            let body = set.random_body(bytes);
+            put(&store, "a", &body).await;
+            set.runtime.sleep(HANGS_AFTER).await;
+
+            let runtime = set.runtime.clone();
+            set.inject(async move |index, drive, request| {
+                match (index.0, &request) {
+                    (0, Request::Learn { .. }) | (1, _) => return offline(),
+                    (3, _) => runtime.sleep(Duration::from_millis(700)).await,
+                    _ => {}
+                }
+                drive.handle(request).await
+            });
+            for _ in 0..8 {
+                get(&store, "a", &body).await;
+            }
+        });
+    }
 }
