@@ -16,6 +16,7 @@ pub(super) fn channel_for(requests: &[(DriveIndex, Request)], drives_asked: usiz
     let mut channel = ChannelKind::Steps;
     for (_, request) in requests {
         match request {
+            Request::Purge { keys, .. } if keys.is_empty() => continue,
             Request::Scan { .. } | Request::Spent { .. } | Request::Purge { .. } => {
                 return ChannelKind::Bulk;
             }

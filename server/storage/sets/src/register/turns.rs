@@ -149,11 +149,11 @@ impl Turn<'_> {
     /// The writer ahead may be waiting for a hung drive. This core learns of that drive meanwhile,
     /// or the writers of each core would wait for it one after another.
     async fn queue(&mut self, deadline: Moment) -> ControlFlow<()> {
-        let (registers, set, key) = (self.registers, self.set, self.key);
+        let (registers, set) = (self.registers, self.set);
         let mut turn = Box::pin(self.ask_for_turn(deadline));
         match registers.runtime().timeout(FIND_HUNG_DRIVES_AFTER, turn.as_mut()).await {
             Some(outcome) => outcome,
-            None => join(turn, Box::pin(registers.sets().find_hung_drives(set, key))).await.0,
+            None => join(turn, Box::pin(registers.sets().find_hung_drives(set))).await.0,
         }
     }
 

@@ -57,13 +57,13 @@ impl ErasureSets {
         has_enough
     }
 
-    /// Finds out which drives hang while they store the latest change of `key`, and records them.
-    pub(crate) async fn find_hung_drives(&self, set: SetIndex, key: &Key) {
+    /// Finds out which drives hang while they store their latest changes, and records them.
+    pub(crate) async fn find_hung_drives(&self, set: SetIndex) {
         if self.is_overloaded(set) {
             return;
         }
-        // A drive sends a digest only once that state is durable.
-        let request = Request::Digest { key: key.clone(), payload: false };
+        // Without keys this changes nothing, and a drive replies once its whole journal is durable.
+        let request = Request::Purge { epoch: self.epoch(set), keys: Vec::new() };
         let (all, quorum) = (DriveSet::all(self.drive_count(set)), self.quorums(set).accept);
         let mut replies = 0;
         let mut take = |_, _| {

@@ -3,9 +3,11 @@
 use std::future::pending;
 use std::time::Duration;
 
+use basalt_engine::checksum::crc64;
 use basalt_engine::request::{Refusal, Reply, Request};
 use basalt_engine::seam::{Clock, Random};
-use basalt_engine::units::{Ballot, SetIndex};
+use basalt_engine::subset::DriveSet;
+use basalt_engine::units::{Ballot, DriveIndex, SetIndex};
 use basalt_sets::api::Condition;
 use basalt_sets::sets::query::STEP_DEADLINE;
 use basalt_store::{Error, Store};
@@ -119,5 +121,31 @@ fn a_timeout_does_not_lengthen_the_back_off() {
         try_put(&store, "key", set.random_body(100), Condition::None).await.expect("written");
         let after_timeout = set.runtime.now().since(start) - STEP_DEADLINE;
         assert!(after_timeout < Duration::from_millis(50), "{after_timeout:?}");
+    });
+}
+
+#[test]
+fn a_queued_writer_notices_a_hung_drive_that_has_no_pending_change_of_its_key() {
+    on_new_set(async |set, store| {
+        let (first, empty) = (SetIndex(0), Bytes::new());
+        put(&store, "key", &empty).await;
+        let key = store.objects().object(BUCKET, &KEY, None, false).await.expect("found").key;
+        let registers = store.registers().for_records();
+        let before = registers.read_key_here(first, &key).await.expect("readable");
+        // Another drive than the one that keeps the queue.
+        let hung = DriveIndex(u8::from(crc64(key.as_bytes()).is_multiple_of(16)));
+        set.disks[usize::from(hung.0)].stall();
+        put(&store, "other", &empty).await;
+        set.inject(async move |index, drive, request| match request {
+            Request::Accept { .. } | Request::Prepare { .. } if index == hung => pending().await,
+            request => drive.handle(request).await,
+        });
+        let mut turn = registers.turn(first, &key);
+        turn.wait_after_loss(&before).await.expect("the queue is empty");
+
+        // The second write of a core queues, behind the turn above.
+        let core = set.store();
+        join_all([(); 2].map(|()| put(&core, "key", &empty))).await;
+        assert_eq!(core.sets().unresponsive_drives(first), DriveSet::one(hung));
     });
 }
