@@ -1,7 +1,7 @@
 //! Decides how long a node keeps a drive's reply back, so that the replies to one batch share a frame.
 //!
 //! The first reply waits a little longer than it has taken itself. A drive that has missed such a
-//! deadline is not waited for until it is prompt again with such a request, so a slow or hung drive delays the others once.
+//! deadline is not waited for until it is prompt again with such requests, so a slow or hung drive delays the others once.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,11 +17,21 @@ const WAIT_MIN: Duration = Duration::from_millis(1);
 const WAIT_MAX: Duration = Duration::from_millis(10);
 /// A larger reply is worth a frame of its own, and the sooner it leaves, the sooner it is verified.
 const REPLY_BYTES_MAX: usize = 64 << 10;
+/// After a late reply, a drive must meet this many deadlines in a row. A slow drive meets some by chance.
+const PROMPT_REPLIES: u8 = 4;
 
-/// For each drive that one connection asks and each class of request, the earliest deadline that it has
-/// not met yet. A drive whose flushes hang still answers lookups at once.
+/// The state of each drive that one connection asks, for each class of request. A drive whose flushes
+/// hang still answers lookups at once.
 #[derive(Default)]
-pub(crate) struct Deadlines(BTreeMap<(SetIndex, u8), [Option<Moment>; SET_DRIVES_MAX]>);
+pub(crate) struct Deadlines(BTreeMap<(SetIndex, u8), [Promptness; SET_DRIVES_MAX]>);
+
+#[derive(Clone, Copy, Default)]
+struct Promptness {
+    /// The earliest deadline that the drive has not met yet.
+    unmet: Option<Moment>,
+    /// How many more deadlines it must meet before it is waited for.
+    to_meet: u8,
+}
 
 /// The replies to one batch.
 pub(crate) struct ReplyGroup {
@@ -33,7 +43,8 @@ pub(crate) struct ReplyGroup {
 }
 
 impl ReplyGroup {
-    /// `None` for one drive, whose reply has no other to be compared with.
+    /// `None` for one drive, whose reply has no other to be compared with, and for large transfers,
+    /// beside which a frame costs nothing.
     pub(crate) fn new(
         set: SetIndex,
         class: LatencyClass,
@@ -41,7 +52,12 @@ impl ReplyGroup {
         now: Moment,
     ) -> Option<Self> {
         let kind = (set, class as u8);
-        (drives.len() > 1).then_some(Self { kind, open: drives, asked_at: now, deadline: None })
+        (drives.len() > 1 && !class.is_large()).then_some(Self {
+            kind,
+            open: drives,
+            asked_at: now,
+            deadline: None,
+        })
     }
 
     /// Notes a reply of `bytes`. Returns until when it may wait; `None` if it is sent now.
@@ -54,17 +70,20 @@ impl ReplyGroup {
         self.open.remove(drive);
         let wait = || (WAIT_MIN + now.since(self.asked_at)).min(WAIT_MAX);
         let deadline = *self.deadline.get_or_insert_with(|| now.plus(wait()));
+        let drives = deadlines.0.entry(self.kind).or_default();
+        let own = &mut drives[usize::from(drive.0)];
         if now > deadline {
+            own.to_meet = PROMPT_REPLIES;
             return None;
         }
-        let unmet = deadlines.0.entry(self.kind).or_default();
-        unmet[usize::from(drive.0)] = None;
+        *own = Promptness { unmet: None, to_meet: own.to_meet.saturating_sub(1) };
         if bytes > REPLY_BYTES_MAX {
             return None;
         }
         let mut is_awaited = false;
         for other in self.open.iter() {
-            is_awaited |= now < *unmet[usize::from(other.0)].get_or_insert(deadline);
+            let other = &mut drives[usize::from(other.0)];
+            is_awaited |= now < *other.unmet.get_or_insert(deadline) && other.to_meet == 0;
         }
         is_awaited.then_some(deadline)
     }
@@ -113,12 +132,14 @@ mod tests {
 
     #[test]
     fn a_slow_or_hung_drive_delays_the_others_once_until_it_is_prompt_again() {
-        for late in [&[100, 100, 5_000][..], &[100, 100]] {
+        for (late, to_meet) in [(&[100, 100, 5_000][..], PROMPT_REPLIES), (&[100, 100], 1)] {
             let deadlines = &mut Deadlines::default();
             let mut second_waits = |start, replies| ask(deadlines, start, replies)[1].is_some();
             assert!(second_waits(0, late));
             assert!(!second_waits(10_000, late));
-            assert!(!second_waits(20_000, &[100, 100, 200]));
+            for turn in 0..u64::from(to_meet) {
+                assert!(!second_waits(20_000 + 1_000 * turn, &[100, 100, 200]));
+            }
             assert!(second_waits(30_000, &[100, 100, 200]));
         }
     }
