@@ -102,8 +102,12 @@ fn a_healthy_set_is_not_decoded_however_busy_it_is() {
             (learnt, store.payload_io().windows())
         });
         println!("{readers} readers: {windows:?}, of which at first {learnt:?}");
-        assert_eq!((windows.read - learnt.read, windows.rebuilt_missing), (4096, 0));
-        assert!((windows.rebuilt_slow - learnt.rebuilt_slow) * 1000 < 4096, "{windows:?}");
+        // A download reads one window, unless it shares shorter ones with other readers.
+        let (read, shared) = (windows.read - learnt.read, windows.shared - learnt.shared);
+        assert!(if readers == 1 { read == 4096 } else { read + shared >= 4096 }, "{windows:?}");
+        assert_eq!(windows.rebuilt_missing, 0);
+        let rebuilt = windows.rebuilt_slow - learnt.rebuilt_slow;
+        assert!(rebuilt * 1000 < read.min(4096), "{windows:?}");
     }
 }
 

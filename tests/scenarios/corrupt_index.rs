@@ -372,7 +372,7 @@ fn no_drive_gives_up_its_vote_while_fewer_than_half_are_healthy() {
 #[test]
 #[ignore = "slow"]
 fn a_single_drive_serves_reads_when_its_journal_needs_a_lost_page() {
-    for nth in [1, 5] {
+    for nth in [1, 4] {
         tell(
             13,
             Setting { drives: 1, parity: 0, ..roomy() },
