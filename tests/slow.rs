@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_cluster::supervisor::Sizes;
+use basalt_engine::level::FeatureLevel;
 use basalt_engine::seam::Clock;
 use basalt_engine::sim::{Latency, SimRuntime, Simulation, WallSkew};
 use basalt_net::quorum::Quorums;
@@ -78,6 +79,8 @@ fn a_healthy_set_is_not_decoded_however_busy_it_is() {
             drives: DRIVES,
             parity: PARITY,
             latency: latency.clone(),
+            // An object that is written before the level rises is not compressed, and its readers share windows.
+            first_level: FeatureLevel::NEWEST,
             ..Setting::default()
         };
         let (learnt, windows) = tell(7, setting, async move |story: &ScriptedCluster| {
@@ -102,12 +105,8 @@ fn a_healthy_set_is_not_decoded_however_busy_it_is() {
             (learnt, store.payload_io().windows())
         });
         println!("{readers} readers: {windows:?}, of which at first {learnt:?}");
-        // A download reads one window, unless it shares shorter ones with other readers.
-        let (read, shared) = (windows.read - learnt.read, windows.shared - learnt.shared);
-        assert!(if readers == 1 { read == 4096 } else { read + shared >= 4096 }, "{windows:?}");
-        assert_eq!(windows.rebuilt_missing, 0);
-        let rebuilt = windows.rebuilt_slow - learnt.rebuilt_slow;
-        assert!(rebuilt * 1000 < read.min(4096), "{windows:?}");
+        assert_eq!((windows.read - learnt.read, windows.rebuilt_missing), (4096, 0));
+        assert!((windows.rebuilt_slow - learnt.rebuilt_slow) * 1000 < 4096, "{windows:?}");
     }
 }
 

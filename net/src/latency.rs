@@ -121,6 +121,8 @@ pub struct SetLatency {
     drives: Vec<DriveLatency>,
     /// As last observed. [`Self::states`] omits what has expired.
     states: DriveStates,
+    /// The drives that count as hung only because of a read.
+    hung_reads: DriveSet,
     /// The number of drives in a majority.
     majority: usize,
     usual: [P95; LatencyClass::COUNT],
@@ -148,6 +150,7 @@ impl SetLatency {
         Self {
             drives,
             states: DriveStates::default(),
+            hung_reads: DriveSet::EMPTY,
             majority: quorums.drives / 2 + 1,
             usual: Default::default(),
             queueing_delay: Duration::ZERO,
@@ -164,6 +167,11 @@ impl SetLatency {
     pub fn answered(&mut self, drive: DriveIndex, work: LatencyClass, took: Duration, now: Moment) {
         self.estimate_mut(drive, work).add(took);
         self.states.failed.remove(drive);
+        // A prompt reply may have come from memory.
+        if self.hung_reads.contains(drive) && work.is_read() && took >= SLOW_WRITE {
+            let DriveStates { slow, hung, .. } = &mut self.states;
+            [slow, hung, &mut self.hung_reads].into_iter().for_each(|drives| drives.remove(drive));
+        }
         self.answers += 1;
         if self.answers >= LOOK_AFTER {
             self.look();
@@ -199,6 +207,7 @@ impl SetLatency {
 
     pub fn slow(&mut self, drives: DriveSet, now: Moment) {
         self.states.slow |= drives;
+        self.hung_reads -= drives;
         for drive in drives.iter() {
             let drive = &mut self.drives[usize::from(drive.0)];
             drive.rest_from(now);
@@ -210,6 +219,14 @@ impl SetLatency {
         self.states.hung |= drives;
         self.states.failed -= drives;
         self.slow(drives, now);
+    }
+
+    /// As [`Self::hung`], but only until the late read ends: a core that only reads would never see
+    /// the prompt write that ends a hang.
+    pub fn hung_on_read(&mut self, drives: DriveSet, now: Moment) {
+        let hung_reads = self.hung_reads | (drives - self.states(now).slow);
+        self.hung(drives, now);
+        self.hung_reads = hung_reads;
     }
 
     pub fn full(&mut self, drive: DriveIndex, now: Moment) {
@@ -375,6 +392,22 @@ mod tests {
         assert_eq!(pace.states(at(20)).hung, only(1), "it may have had the shard already");
         pace.staged(DriveIndex(1), LatencyClass::WriteSmall, 2_000 * MILLI, at(21));
         assert_eq!(pace.states(at(21)).hung, DriveSet::EMPTY);
+    }
+
+    #[test]
+    fn the_end_of_a_late_read_ends_only_a_hang_that_no_write_has_met() {
+        let mut pace = pace(4);
+        pace.hung(only(2), at(0));
+        pace.hung_on_read(only(1) | only(2), at(0));
+        let mut hung_after = |took| {
+            for drive in [1, 2].map(DriveIndex) {
+                pace.answered(drive, LatencyClass::ReadSmall, took, at(5));
+            }
+            assert_eq!(pace.backed_off(at(5)), pace.states(at(5)).hung);
+            pace.states(at(5)).hung
+        };
+        assert_eq!(hung_after(MILLI), only(1) | only(2), "they may have replied from memory");
+        assert_eq!(hung_after(5_000 * MILLI), only(2));
     }
 
     fn only(drive: u8) -> DriveSet {

@@ -336,7 +336,8 @@ impl ErasureSets {
     /// their drives too, if those are among the `suspects`.
     pub(crate) fn note_hung_reads(&self, asked: &DriveQuery, suspects: DriveSet) {
         self.state.latencies.lag(asked.set).hung(asked.open);
-        self.note_hung(asked.set, asked.open & suspects);
+        let hung = asked.open & suspects;
+        self.state.latencies.with(asked.set, |pace, now| pace.hung_on_read(hung, now));
     }
 
     /// Counts a failure for each drive whose reply was unusable.
