@@ -6,7 +6,7 @@
 //! "unavailable", because that reply means that the drive did nothing.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
@@ -15,11 +15,12 @@ use basalt_cluster::format::LocationContents;
 use basalt_cluster::supervisor::DriveSupervisor;
 use basalt_engine::Error;
 use basalt_engine::request::{Reply, Request};
-use basalt_engine::seam::Spawn;
+use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::sim::SimRuntime;
 use basalt_engine::units::{DriveIndex, SetIndex};
 use basalt_net::mailbox::{Mailbox, Replies, ReplySender};
 use basalt_net::node::NodeIndex;
+use basalt_net::queueing_delay::QueueingDelay;
 
 use super::drive_location::SimDriveLocation;
 use super::network::{Delays, NotSent};
@@ -113,6 +114,10 @@ pub struct SimMailbox {
     wires: Rc<Wires>,
     /// Set if nodes use the production peer connections.
     peers: Option<SimPeers>,
+    /// The drives on other cores, of the sets whose local drives belong to several cores. As in
+    /// production, the wait for those cores is measured.
+    on_other_cores: Rc<BTreeSet<(SetIndex, DriveIndex)>>,
+    queueing_delay: Rc<QueueingDelay>,
 }
 
 impl SimMailbox {
@@ -122,8 +127,10 @@ impl SimMailbox {
         hosts: Hosts,
         wires: Rc<Wires>,
         peers: Option<SimPeers>,
+        on_other_cores: BTreeSet<(SetIndex, DriveIndex)>,
     ) -> Self {
-        Self { core, here, hosts, wires, peers }
+        let (on_other_cores, queueing_delay) = (Rc::new(on_other_cores), Rc::default());
+        Self { core, here, hosts, wires, peers, on_other_cores, queueing_delay }
     }
 }
 
@@ -152,6 +159,10 @@ impl Mailbox for SimMailbox {
     fn notify(&self, set: SetIndex, requests: Vec<(DriveIndex, Request)>) {
         let (answers, _) = Replies::expect(0);
         self.hand_out(set, requests, &answers);
+    }
+
+    fn queueing_delay(&self) -> Rc<QueueingDelay> {
+        self.queueing_delay.clone()
     }
 }
 
@@ -220,8 +231,10 @@ impl SimMailbox {
             let back = core.clone();
             self.peers.iter().for_each(|peers| peers.changes().note_request(&request));
             let answer = move |reply| back.schedule(delays.back, move || deliver(reply));
+            let measured =
+                self.on_other_cores.contains(&(set, drive)).then(|| self.queueing_delay());
             core.schedule(delays.there, move || {
-                serve(&wires, hosts.as_ref(), (set, drive), request, answer);
+                serve_measuring(&wires, hosts.as_ref(), (set, drive), request, answer, measured);
             });
             return;
         }
@@ -330,9 +343,21 @@ impl<F: FnOnce(Reply)> Drop for Unanswered<F> {
 pub fn serve(
     wires: &Rc<Wires>,
     hosts: Option<&Hosts>,
+    drive: (SetIndex, DriveIndex),
+    request: Request,
+    answer: impl FnOnce(Reply) + 'static,
+) {
+    serve_measuring(wires, hosts, drive, request, answer, None);
+}
+
+/// As [`serve`]. Notes in `queueing_delay` how long the request waits for that core.
+fn serve_measuring(
+    wires: &Rc<Wires>,
+    hosts: Option<&Hosts>,
     (set, drive): (SetIndex, DriveIndex),
     request: Request,
     answer: impl FnOnce(Reply) + 'static,
+    queueing_delay: Option<Rc<QueueingDelay>>,
 ) {
     let Some((owner, host)) = hosts.and_then(|hosts| hosts.get(&(set, drive)).cloned()) else {
         let error = Error::Unavailable { reason: "no core owns it" };
@@ -349,7 +374,11 @@ pub fn serve(
         owner.spawn(async move { drop(observer.overhear(&host, set, drive, request).await) });
         return;
     }
+    let queued = queueing_delay.map(|delay| (delay, owner.clone(), owner.now()));
     owner.spawn(async move {
+        if let Some((delay, clock, since)) = queued {
+            delay.note(clock.now().since(since), clock.now());
+        }
         let reply = observer.overhear(&host, set, drive, request).await;
         answer(match tamper {
             Some(tamper) => tamper.reply(&host, drive, reply),

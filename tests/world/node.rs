@@ -277,8 +277,19 @@ impl Node {
                 process.peers.get_or_init(|| peers.clone());
                 peers
             });
-            let mailbox =
-                SimMailbox::new(core.clone(), number, hosts.clone(), wires, peers.clone());
+            let is_on_other_core = |(set, drive): &(SetIndex, DriveIndex)| {
+                cores_among(&owners[usize::from(set.0)]).len() > 1
+                    && core_of(&owners, *set, *drive) != index
+            };
+            let on_other_cores = hosts.keys().copied().filter(is_on_other_core).collect();
+            let mailbox = SimMailbox::new(
+                core.clone(),
+                number,
+                hosts.clone(),
+                wires,
+                peers.clone(),
+                on_other_cores,
+            );
             let jobs = SimJobs { machine: machine.clone(), here: number, peers: peers.clone() };
             let of = |map: &SetMap| {
                 (machine.quorums)(match map.drive_count() {
