@@ -123,6 +123,22 @@ mod tests {
     }
 
     #[test]
+    fn the_replies_of_large_transfers_wait_for_no_others() {
+        for class in [LatencyClass::ReadLarge, LatencyClass::WriteLarge] {
+            assert!(ReplyGroup::new(SetIndex(0), class, DriveSet::all(3), at(0)).is_none());
+        }
+    }
+
+    #[test]
+    fn a_drive_that_is_prompt_only_now_and_then_is_not_awaited() {
+        let deadlines = &mut Deadlines::default();
+        ask(deadlines, 0, &[100, 100, 5_000]);
+        for (turn, third) in (1..).zip([200, 200, 200, 5_000].repeat(3)) {
+            assert_eq!(ask(deadlines, 10_000 * turn, &[100, 100, third])[1], None);
+        }
+    }
+
+    #[test]
     fn a_prompt_lookup_does_not_make_a_drive_with_hung_flushes_awaited_again() {
         let deadlines = &mut Deadlines::default();
         ask(deadlines, 0, &[100, 100]);
