@@ -23,6 +23,8 @@ const SHARD_BYTES: u64 = (OBJECTS * OBJECT_BYTES / 12) as u64;
 const POSITION: u8 = 3;
 /// The clients send about 150 GETs while a drive is healed, which is too few for a p99.
 const MIXED_ROUNDS: usize = 4;
+/// Each node looks for keys to heal at this interval.
+const HEALING_CYCLE: Duration = Duration::from_secs(1);
 
 /// The highest p99 of PUTs and of GETs beside background work.
 const P99_MAX: [Duration; 2] = [Duration::from_millis(5), Duration::from_millis(3)];
@@ -81,10 +83,11 @@ async fn usual_latencies(cluster: &ScriptedCluster, traffic: Traffic) -> [Durati
 }
 
 /// Calls `begin` for each of the `rounds`, and measures while `done` rises by a tenth of `bytes` to nine tenths.
+/// The rate is that of the first `tenths` of these eight. If they are fewer, all the rest may be one cycle late.
 async fn measure(
     cluster: &ScriptedCluster,
     (traffic, usual): (Traffic, [Duration; 2]),
-    (bytes, rounds): (u64, usize),
+    (bytes, tenths, rounds): (u64, u64, usize),
     begin: impl AsyncFn(),
     done: impl Fn() -> u64,
 ) -> Measured {
@@ -94,18 +97,23 @@ async fn measure(
         let before = done();
         time_until(cluster, before + tenth, &done).await;
         let loads = start_clients(cluster, traffic);
-        times.push(time_until(cluster, before + 9 * tenth, &done).await);
+        let began = cluster.world.now();
+        times.push(time_until(cluster, before + (1 + tenths) * tenth, &done).await);
+        time_until(cluster, before + 9 * tenth, &done).await;
         assert!(loads[2].take_p99() <= P99_MAX[0], "overwrites are slow");
         latencies.iter_mut().zip(&loads).for_each(|(all, load)| all.extend(load.take_latencies()));
         loads.iter().for_each(Load::stop);
         time_until(cluster, before + bytes, &done).await;
+        let steady = Duration::from_secs_f64((9 * tenth) as f64 / (0.7 * DRIVE.write as f64));
+        let took = cluster.world.now().since(began);
+        assert!(tenths == 8 || took <= steady + HEALING_CYCLE, "the last keys took {took:?}");
         cluster.pass(100 * MS).await;
         assert!(done() - before <= bytes + tenth / 5, "shards were written twice");
     }
     let during = latencies.map(p99);
     let mean = times.iter().sum::<Duration>() / rounds as u32;
     assert!(times.iter().all(|took| *took <= mean.mul_f64(1.1)), "one round is slow: {times:?}");
-    let rate = 8.0 * tenth as f64 / mean.as_secs_f64();
+    let rate = (tenths * tenth) as f64 / mean.as_secs_f64();
     Measured { traffic, rate, p99: [0, 1].map(|at| [usual[at], during[at]]) }
 }
 
@@ -148,7 +156,7 @@ fn replace_drive(
             place.plug_in();
         };
         let rounds = if traffic == Traffic::Mixed { MIXED_ROUNDS } else { 1 };
-        measure(cluster, (traffic, usual), (bytes, rounds), replace, || staged.on(0, POSITION))
+        measure(cluster, (traffic, usual), (bytes, 8, rounds), replace, || staged.on(0, POSITION))
             .await
     })
 }
@@ -196,7 +204,9 @@ fn catch_up(traffic: Traffic) -> Measured {
         fill(cluster, OBJECTS, OBJECT_BYTES).await;
         let usual = usual_latencies(cluster, traffic).await;
         let launch = async || processes::launch(machine, shared, world, node);
-        measure(cluster, (traffic, usual), (SHARD_BYTES, 1), launch, || staged.on(0, POSITION))
+        // Each node heals the few keys that hash to it, from its own next cycle on. The last keys show only
+        // which node has the most or begins last.
+        measure(cluster, (traffic, usual), (SHARD_BYTES, 6, 1), launch, || staged.on(0, POSITION))
             .await
     })
 }
@@ -226,7 +236,7 @@ fn decommission(traffic: Traffic, workers: Option<NonZero<usize>>) -> Measured {
         let (bytes, usual) = (staged.on_set(0), usual_latencies(cluster, traffic).await);
         set_drive_workers(cluster, workers);
         let start = async || cluster.store().rebalancer().start_decommission(0..1).await.unwrap();
-        measure(cluster, (traffic, usual), (bytes, 1), start, || staged.on_set(1)).await
+        measure(cluster, (traffic, usual), (bytes, 8, 1), start, || staged.on_set(1)).await
     })
 }
 
