@@ -508,6 +508,7 @@ fn previously_failing_seeds_pass() {
             "cluster" => world::run_cluster(seed),
             "besieged" => besieged(seed),
             "node-faults" => node_faults::run(seed),
+            "contended-faults" => node_faults::run_contended(seed),
             "checked-restarts" => checked_restarts::run(seed),
             "read-copies" => read_copies(seed),
             "shared-reads" => shared_reads(seed),
