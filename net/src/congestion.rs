@@ -2,7 +2,7 @@
 //! outstanding requests that keeps this queue short.
 //!
 //! A set is congested if its drives reply slowly on average, whether the drives, the links or the cores
-//! are busy. Until then the only limit is [`DEPTH_MAX`]. Queues at equal drives differ by chance, so the long ones
+//! are busy. Until then the only limits are [`DEPTH_MAX`] and [`OUTSTANDING_MAX`]. Queues at equal drives differ by chance, so the long ones
 //! count too, but only up to a multiple of the majority's: a few slow or hung drives do not congest
 //! a set whose other drives are prompt.
 //!
@@ -30,6 +30,8 @@ const DEPTH_MIN: u32 = 2;
 /// The limit on prompt drives. With twice as many, saturated cores fill the drives' journal queues before any
 /// delay shows, and writes fail.
 const DEPTH_MAX: u32 = 256;
+/// The same for a whole set. With more, saturated cores take healthy drives for slow, and lose a third of their rate.
+const OUTSTANDING_MAX: u32 = 2_048;
 /// The limit ends when no request has waited for this long.
 const LIMIT_LASTS: Duration = Duration::from_secs(10);
 /// A drive's latency shows the present load for twice its own length, within these bounds.
@@ -134,7 +136,7 @@ impl Congestion {
     /// Whether the limit is due to large transfers alone, so that a small request would gain nothing by waiting.
     pub fn has_room_for_small(&self, now: Moment) -> bool {
         self.limit.is_some()
-            && self.outstanding < DEPTH_MAX * self.drives.len() as u32
+            && self.outstanding < self.outstanding_max()
             && self.delay_of(&LatencyClass::SMALL, now) < self.delay(now).min(TARGET) / 2
     }
 
@@ -155,7 +157,10 @@ impl Congestion {
     /// Whether another request may be sent now.
     pub fn has_room(&mut self, now: Moment) -> bool {
         let drives = self.drives.len().max(1) as u32;
-        if self.limit.is_none() && now >= self.slow_until && self.outstanding < DEPTH_MAX * drives {
+        if self.limit.is_none()
+            && now >= self.slow_until
+            && self.outstanding < self.outstanding_max()
+        {
             return true;
         }
         // Small requests that bypass the limit must not use it up.
@@ -167,10 +172,15 @@ impl Congestion {
             self.limit = self.next_limit(depth, now);
         }
         let Some(limit) = self.limit.as_mut().filter(|limit| depth >= limit.depth) else {
-            return depth < DEPTH_MAX || now >= self.replying_until;
+            return depth < self.outstanding_max() / drives || now >= self.replying_until;
         };
         limit.ends_at = now.plus(LIMIT_LASTS);
         false
+    }
+
+    /// The limit on prompt drives, for all of them together.
+    fn outstanding_max(&self) -> u32 {
+        OUTSTANDING_MAX.min(DEPTH_MAX * self.drives.len().max(1) as u32)
     }
 
     fn next_limit(&self, depth: u32, now: Moment) -> Option<Limit> {
@@ -218,6 +228,7 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
     const DRIVES: usize = 16;
+    const DEEPEST: u32 = OUTSTANDING_MAX / DRIVES as u32;
     /// The latency of the drives that are not slow.
     const PROMPT: Duration = Duration::from_millis(50);
 
@@ -240,7 +251,7 @@ mod tests {
     #[test]
     fn slow_drives_limit_nothing_and_extend_no_timeout_unless_they_are_a_majority() {
         for (slow, is_congested) in [(0, false), (8, false), (9, true), (16, true)] {
-            let (mut set, now) = loaded(DEPTH_MAX - 1, slow, 2 * SECOND);
+            let (mut set, now) = loaded(DEEPEST - 1, slow, 2 * SECOND);
             assert_eq!(set.has_room(now), !is_congested, "{slow}");
             let mean = (2 * SECOND * slow as u32 + PROMPT * (DRIVES - slow) as u32) / DRIVES as u32;
             assert_eq!(set.timeout(SECOND, now), if is_congested { 4 * mean } else { SECOND });
@@ -259,7 +270,7 @@ mod tests {
 
     #[test]
     fn requests_to_fast_drives_are_bounded_and_a_hung_node_does_not_use_up_the_limit() {
-        let (mut set, now) = loaded(DEPTH_MAX, 0, SECOND);
+        let (mut set, now) = loaded(DEEPEST, 0, SECOND);
         assert!(!set.has_room(now) && !set.is_overloaded(now));
         set.answered(DriveIndex(0), LatencyClass::ReadSmall, now, now);
         assert!(set.has_room(now));
@@ -267,6 +278,12 @@ mod tests {
         let (mut set, now) = loaded(10, 0, SECOND);
         (0..10_000).for_each(|_| set.sent(DriveSet::all(DRIVES / 4), LatencyClass::ReadSmall));
         assert!(set.has_room(now));
+    }
+
+    #[test]
+    fn a_narrow_set_allows_more_requests_for_each_drive() {
+        let limits = [1, 4, 16].map(|drives| Congestion::new(drives).outstanding_max());
+        assert_eq!(limits, [256, 1_024, 2_048]);
     }
 
     #[test]
