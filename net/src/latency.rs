@@ -35,6 +35,8 @@ const SLOW_MIN: Duration = Duration::from_millis(1);
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(16));
 /// A backed-off drive that takes this long for a write gets no shards, although that costs space.
 const SLOW_WRITE: Duration = Duration::from_millis(200);
+/// A read that counted as hung has taken at least this long. A quicker reply may have come from memory.
+const HUNG_READ: Duration = Duration::from_millis(1_500);
 /// How long a drive counts as slow or hung without new evidence. Its node fences a hung one sooner.
 const EVIDENCE_LASTS: Duration = Duration::from_secs(60);
 /// How often a drive that has refused data is asked for its free space.
@@ -167,8 +169,7 @@ impl SetLatency {
     pub fn answered(&mut self, drive: DriveIndex, work: LatencyClass, took: Duration, now: Moment) {
         self.estimate_mut(drive, work).add(took);
         self.states.failed.remove(drive);
-        // A prompt reply may have come from memory.
-        if self.hung_reads.contains(drive) && work.is_read() && took >= SLOW_WRITE {
+        if self.hung_reads.contains(drive) && work.is_read() && took >= HUNG_READ {
             let DriveStates { slow, hung, .. } = &mut self.states;
             [slow, hung, &mut self.hung_reads].into_iter().for_each(|drives| drives.remove(drive));
         }
@@ -406,7 +407,7 @@ mod tests {
             assert_eq!(pace.backed_off(at(5)), pace.states(at(5)).hung);
             pace.states(at(5)).hung
         };
-        assert_eq!(hung_after(MILLI), only(1) | only(2), "they may have replied from memory");
+        assert_eq!(hung_after(300 * MILLI), only(1) | only(2), "it may have come from memory");
         assert_eq!(hung_after(5_000 * MILLI), only(2));
     }
 
